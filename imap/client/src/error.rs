@@ -81,13 +81,17 @@ impl ClientError {
     pub(crate) fn from_reply(code: Option<&str>, text: &str) -> ClientError {
         let lower = text.to_ascii_lowercase();
         let text = text.to_owned();
-        if code == Some("THROTTLED") || lower.starts_with("request is throttled") {
-            let wait = suggested_backoff(&lower).unwrap_or(BACKOFF_DEFAULT);
-            let wait = wait.min(BACKOFF_MAX);
-            return ClientError::Throttled { wait, text };
-        }
         if lower.starts_with("account exceeded") && lower.contains("bandwidth limits") {
             let wait = BACKOFF_MAX;
+            return ClientError::Throttled { wait, text };
+        }
+        // Gmail puts its marker at the end: `NO System Error (Failure) [THROTTLED]`.
+        if code == Some("THROTTLED")
+            || lower.ends_with("[throttled]")
+            || lower.starts_with("request is throttled")
+        {
+            let wait = suggested_backoff(&lower).unwrap_or(BACKOFF_DEFAULT);
+            let wait = wait.min(BACKOFF_MAX);
             return ClientError::Throttled { wait, text };
         }
         let codes = [

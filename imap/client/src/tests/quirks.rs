@@ -258,3 +258,21 @@ proptest! {
         prop_assert!(!whole.starts_with("Unreadable") && whole != "Other", "{whole}");
     }
 }
+
+#[tokio::test]
+async fn gmail_marks_throttling_at_the_end_of_a_reply() {
+    let steps: [&[u8]; 4] = [
+        FETCH,
+        b"S: m1 NO Some messages could not be FETCHed (Failure) [THROTTLED]",
+        b"C: m2 NOOP",
+        b"S: m2 OK Success [THROTTLED]",
+    ];
+    let (mut client, script) = Script::imap("UIDPLUS", &steps).await;
+    let result = client.fetch_all(&all_uids(), FetchItems::MESSAGE).await;
+    assert!(
+        matches!(result, Err(ClientError::Throttled { .. })),
+        "{result:?}"
+    );
+    client.noop().await.unwrap();
+    script.finish().await;
+}
