@@ -37,6 +37,10 @@ const LIFETIME_SECONDS_MAX: u64 = 3600;
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 const GOOGLE_SCOPE: &str = "https://mail.google.com/";
+/// Adds the scope that shows all labels and messages over IMAP, whatever the user's settings hide
+/// (<https://developers.google.com/workspace/gmail/imap/xoauth2-protocol>).
+const GOOGLE_ADMIN_SCOPES: &str =
+    "https://mail.google.com/ https://www.googleapis.com/auth/gmail.imap_admin";
 const MICROSOFT_SCOPE: &str = "https://outlook.office365.com/.default";
 
 /// A site's OAuth credentials, with a cache of the tokens that they obtained.
@@ -130,7 +134,14 @@ impl TokenSource {
         if let Some((token, _)) = cached.filter(|(_, renew_at)| now < *renew_at) {
             return Ok(token);
         }
-        let (token, lifetime) = self.request(user).await?;
+        let (token, lifetime) = match self.grant {
+            Grant::Google { .. } => match self.request(user, GOOGLE_ADMIN_SCOPES).await {
+                // The domain may have delegated only the ordinary scope.
+                Err(ClientError::LoginRefused(_)) => self.request(user, GOOGLE_SCOPE).await?,
+                result => result?,
+            },
+            Grant::Microsoft { .. } => self.request(user, MICROSOFT_SCOPE).await?,
+        };
         let renew_at = now + lifetime.saturating_sub(RENEWAL_MARGIN);
         let mut cache = self.cache.lock();
         cache.retain(|_, (_, renew_at)| now < *renew_at);
@@ -150,13 +161,13 @@ impl TokenSource {
         }
     }
 
-    async fn request(&self, user: &str) -> Result<(Secret, Duration)> {
+    async fn request(&self, user: &str, scope: &str) -> Result<(Secret, Duration)> {
         let security = match self.url.is_tls() {
             true => Security::Tls(self.trust.get_or_init(Trust::system).clone()),
             false => Security::Plaintext,
         };
         let endpoint = Endpoint::new(self.url.host(), self.url.port(), security);
-        let form = self.form(user)?;
+        let form = self.form(user, scope)?;
         let (status, body) = establish(&endpoint, async {
             let stream = Connection::open(&endpoint).await?.into_raw().stream;
             let request = Request::post(self.url.path())
@@ -194,28 +205,28 @@ impl TokenSource {
         })
     }
 
-    fn form(&self, user: &str) -> Result<String> {
+    fn form(&self, user: &str, scope: &str) -> Result<String> {
         let mut form = Serializer::new(String::new());
         match &self.grant {
             Grant::Google { issuer, key } => form
                 .append_pair("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer")
-                .append_pair("assertion", &self.assertion(issuer, key, user)?),
+                .append_pair("assertion", &self.assertion(issuer, key, user, scope)?),
             Grant::Microsoft { client_id, secret } => form
                 .append_pair("grant_type", "client_credentials")
                 .append_pair("client_id", client_id)
                 .append_pair("client_secret", secret.expose())
-                .append_pair("scope", MICROSOFT_SCOPE),
+                .append_pair("scope", scope),
         };
         Ok(form.finish())
     }
 
     /// <https://developers.google.com/identity/protocols/oauth2/service-account#authorizingrequests>
-    fn assertion(&self, issuer: &str, key: &RsaKeyPair, user: &str) -> Result<String> {
+    fn assertion(&self, issuer: &str, key: &RsaKeyPair, user: &str, scope: &str) -> Result<String> {
         let now = Timestamp::now().since_epoch().as_secs();
         let claims = json!({
             "iss": issuer,
             "sub": user,
-            "scope": GOOGLE_SCOPE,
+            "scope": scope,
             "aud": self.url.as_str(),
             "iat": now,
             "exp": now + LIFETIME_SECONDS_MAX,

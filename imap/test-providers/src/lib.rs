@@ -55,6 +55,8 @@ pub struct MockServer {
 pub struct MockCounters {
     /// Tokens issued.
     pub tokens: u64,
+    /// Tokens issued with Google's scope `gmail.imap_admin`.
+    pub admin_tokens: u64,
     /// Successful logins.
     pub logins: u64,
     /// Commands after a login.
@@ -79,6 +81,7 @@ struct State {
     /// Valid tokens, with the user that each is limited to.
     tokens: HashMap<String, Option<String>>,
     token_lifetime: Duration,
+    delegates_admin_scope: bool,
     /// Value of `counters.commands` at which the throttle begins, and its backoff time.
     throttle: Option<(u64, Duration)>,
     throttled_until: Option<Instant>,
@@ -167,6 +170,11 @@ impl MockServer {
         self.state.lock().token_lifetime = lifetime;
     }
 
+    /// Lets the service account request the scope `gmail.imap_admin`.
+    pub fn delegate_admin_scope(&self) {
+        self.state.lock().delegates_admin_scope = true;
+    }
+
     /// Counts of requests so far.
     pub fn counters(&self) -> MockCounters {
         self.state.lock().counters
@@ -180,6 +188,7 @@ impl MockServer {
             accounts: BTreeMap::new(),
             tokens: HashMap::new(),
             token_lifetime: Duration::from_secs(3599),
+            delegates_admin_scope: false,
             throttle: None,
             throttled_until: None,
             download_bytes_left: None,

@@ -263,3 +263,14 @@ async fn scattered_uids_fit_into_the_lines_that_exchange_accepts() {
             .all(|message| message.flags == Some(strings(&["\\Seen"])))
     );
 }
+
+#[tokio::test]
+async fn gmail_admin_scope_is_used_if_it_is_delegated() {
+    let gmail = MockServer::gmail().await;
+    gmail.account(USER, |_| ());
+    for admin_tokens in [0, 1] {
+        log_in(&gmail, &gmail.login(USER)).await.unwrap();
+        assert_eq!(gmail.counters().admin_tokens, admin_tokens);
+        gmail.delegate_admin_scope();
+    }
+}

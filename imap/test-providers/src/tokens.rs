@@ -20,6 +20,8 @@ use super::{CLIENT_ID, CLIENT_SECRET, Provider, State};
 use crate::connection::Connection;
 
 const SERVICE_ACCOUNT: &str = "migration@example.iam.gserviceaccount.com";
+const MAIL_SCOPE: &str = "https://mail.google.com/";
+const ADMIN_SCOPE: &str = "https://www.googleapis.com/auth/gmail.imap_admin";
 
 /// The service account's key, in PKCS #8.
 static KEY: LazyLock<Vec<u8>> = LazyLock::new(|| {
@@ -71,14 +73,20 @@ fn issue(state: &mut State, form: &Form) -> (&'static str, Value) {
             let subject = form
                 .get("assertion")
                 .and_then(|jwt| subject(jwt, &state.token_url));
-            let subject = subject.filter(|user| state.accounts.contains_key(user));
+            let subject = subject.filter(|(user, _)| state.accounts.contains_key(user));
             if subject.is_none()
                 || !has("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer")
             {
                 let error = json!({"error": "invalid_grant", "error_description": "Invalid email or User ID"});
                 return ("400 Bad Request", error);
             }
-            subject
+            if subject.as_ref().is_some_and(|(_, is_admin)| *is_admin) {
+                if !state.delegates_admin_scope {
+                    return ("401 Unauthorized", json!({"error": "unauthorized_client"}));
+                }
+                state.counters.admin_tokens += 1;
+            }
+            subject.map(|(user, _)| user)
         }
         Provider::Microsoft => {
             let expected = [
@@ -103,8 +111,8 @@ fn issue(state: &mut State, form: &Form) -> (&'static str, Value) {
     ("200 OK", body)
 }
 
-/// Returns the user of a valid assertion (RFC 7523 §3).
-fn subject(jwt: &str, audience: &str) -> Option<String> {
+/// Returns the user of a valid assertion (RFC 7523 §3), and true if it asks for the admin scope.
+fn subject(jwt: &str, audience: &str) -> Option<(String, bool)> {
     let (message, signature) = jwt.rsplit_once('.')?;
     let key = RsaKeyPair::from_pkcs8(&KEY).ok()?;
     let public = UnparsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA256, key.public().as_ref());
@@ -115,10 +123,14 @@ fn subject(jwt: &str, audience: &str) -> Option<String> {
         .ok()?;
     let claims: Value = serde_json::from_slice(&claims).ok()?;
     let (issued, expires) = (claims["iat"].as_i64()?, claims["exp"].as_i64()?);
+    let scopes: Vec<_> = claims["scope"].as_str()?.split(' ').collect();
     let valid = claims["iss"] == SERVICE_ACCOUNT
         && claims["aud"] == audience
-        && claims["scope"] == "https://mail.google.com/"
+        && scopes
+            .iter()
+            .all(|scope| [MAIL_SCOPE, ADMIN_SCOPE].contains(scope))
         && expires - issued <= 3600
         && (issued - 60..expires).contains(&Timestamp::now().as_secs());
-    claims["sub"].as_str().filter(|_| valid).map(str::to_owned)
+    let user = claims["sub"].as_str().filter(|_| valid)?;
+    Some((user.to_owned(), scopes.contains(&ADMIN_SCOPE)))
 }
