@@ -41,6 +41,7 @@ impl RequestHandler {
                 Box::pin(self.check_backend(&name, user)).await
             }
             AdminRequest::BackendRemove { name } => {
+                self.require_no_migration_from(&name).await?;
                 self.change(MetaCommand::RemoveBackend(name)).await
             }
             AdminRequest::AccountHome {

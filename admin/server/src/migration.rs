@@ -3,7 +3,7 @@
 use futures::future::BoxFuture;
 use mailrook_admin_api::{AdminReply, AdminRequest};
 use mailrook_migrate_mailbox::{AccountMail, FolderList, MailError, MigrationFence};
-use mailrook_types::AccountId;
+use mailrook_types::{AccountId, Address};
 
 use super::request_handler::{AdminError, AdminResult, RequestHandler};
 
@@ -13,6 +13,9 @@ pub trait MigrationHost: Send + Sync + 'static {
     fn handle(&self, request: AdminRequest) -> BoxFuture<'_, Result<AdminReply, AdminError>>;
     /// True if the account has a migration that has not ended.
     fn is_migrating(&self, account: AccountId) -> BoxFuture<'_, Result<bool, AdminError>>;
+    /// Returns an account whose migration from this back end has not ended, if there is one.
+    fn migrating_from(&self, backend: String)
+    -> BoxFuture<'_, Result<Option<Address>, AdminError>>;
     /// Deletes the migration of a removed account, with its password.
     fn forget(&self, account: AccountId) -> BoxFuture<'_, Result<(), AdminError>>;
 }
@@ -22,6 +25,21 @@ impl RequestHandler {
         let missing = || AdminError::Unavailable("the store is closed".to_owned());
         let migrations = self.host.migrations().ok_or_else(missing)?;
         migrations.handle(request).await
+    }
+
+    /// Refuses to remove a back end that a migration still needs. After the cutover, the directory
+    /// no longer refers to it.
+    pub(super) async fn require_no_migration_from(&self, backend: &str) -> Result<(), AdminError> {
+        let Some(migrations) = self.host.migrations() else {
+            return Ok(());
+        };
+        match migrations.migrating_from(backend.to_owned()).await? {
+            None => Ok(()),
+            Some(user) => Err(AdminError::Refused(format!(
+                "back end {backend} is in use by the migration of {user}; see `mailrook migrate \
+                 status`, and finish or cancel its migrations first"
+            ))),
+        }
     }
 
     /// Fences an empty account that was assigned to an external back end, so that its shard defers

@@ -64,6 +64,21 @@ impl MigrationHost for MigrationService {
         async move { Ok(self.find(account).await?.is_some_and(|it| !it.has_ended())) }.boxed()
     }
 
+    fn migrating_from(
+        &self,
+        backend: String,
+    ) -> BoxFuture<'_, Result<Option<Address>, AdminError>> {
+        async move {
+            if self.directory.setting(SETTING_CHANGES).await?.is_none() {
+                return Ok(None);
+            }
+            let mut records = self.table.all().await?.into_iter();
+            let open = records.find(|it| !it.has_ended() && it.home.backend == backend);
+            Ok(open.map(|record| record.user))
+        }
+        .boxed()
+    }
+
     fn forget(&self, account: AccountId) -> BoxFuture<'_, Result<(), AdminError>> {
         async move {
             if self.find(account).await?.is_some() {

@@ -445,6 +445,17 @@ async fn dry_run_and_refusals_change_nothing() {
     assert_eq!(world.admin.migrating().await.unwrap(), [world.account]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn back_end_is_in_use_until_the_migration_ends() {
+    let (world, _node) = following().await;
+    let user_of = |backend: &str| world.admin.migrating_from(backend.to_owned());
+    world.change(CUTOVER).await;
+    assert_eq!(user_of("old").await.unwrap(), Some(world.user.clone()));
+    assert_eq!(user_of("other").await.unwrap(), None);
+    world.change(FINISH).await;
+    assert_eq!(user_of("old").await.unwrap(), None);
+}
+
 #[test]
 fn stored_values_of_version_0_are_readable() {
     let home = ExternalHome {

@@ -112,6 +112,7 @@ fn mbsync_and_mpop_download_nothing_again_and_keep_their_passwords() {
     assert!(text_of(&bypass).contains("is being migrated"));
 
     println!("{}", site.ok("migrate cutover --domain example.test"));
+    assert!(text_of(&site.run("backend remove old")).contains("in use by the migration"));
     site.ok("migrate finish --domain example.test");
     // Only the imported hash can now tell that the password is right.
     site.old.kill9().unwrap();
