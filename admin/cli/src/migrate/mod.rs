@@ -3,6 +3,7 @@
 mod change;
 mod config;
 mod list_file;
+mod notes;
 mod report;
 mod selection;
 mod start;

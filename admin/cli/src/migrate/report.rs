@@ -6,7 +6,7 @@ use mailrook_admin_api::{MigrationAction, MigrationInfo, MigrationOutcome, Migra
 use mailrook_types::Address;
 use serde_json::json;
 
-use super::{selection::Selection, status::migration_table};
+use super::{notes, selection::Selection, status::migration_table};
 use crate::{
     CliError, Context,
     output::{counted, human_bytes, table},
@@ -130,7 +130,7 @@ impl Report {
 }
 
 fn previews<'a>(outcomes: impl Iterator<Item = &'a MigrationOutcome>) -> String {
-    let (mut rows, mut details) = (Vec::new(), String::new());
+    let (mut rows, mut noted, mut details) = (Vec::new(), Vec::new(), String::new());
     for MigrationOutcome { user, preview, .. } in outcomes {
         let Some(preview) = preview else { continue };
         rows.push(vec![
@@ -142,11 +142,11 @@ fn previews<'a>(outcomes: impl Iterator<Item = &'a MigrationOutcome>) -> String 
         for failure in &preview.failures {
             details += &format!("{user}: cannot be copied: {failure}\n");
         }
-        for note in &preview.notes {
-            details += &format!("{user}: note: {note}\n");
-        }
+        noted.push((user, &preview.notes));
     }
-    table(&["USER", "FOLDERS", "MESSAGES", "SIZE"], &rows, "") + &details
+    table(&["USER", "FOLDERS", "MESSAGES", "SIZE"], &rows, "")
+        + &notes::grouped(noted.into_iter())
+        + &details
 }
 
 #[cfg(test)]

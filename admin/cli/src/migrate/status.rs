@@ -7,7 +7,7 @@ use mailrook_admin_api::{
 use mailrook_types::Address;
 use serde_json::json;
 
-use super::selection::Selection;
+use super::{notes, selection::Selection};
 use crate::{
     CliError, Context,
     output::{counted, human_bytes, table},
@@ -96,7 +96,7 @@ async fn list_all(client: &AdminClient) -> Result<(Vec<MigrationInfo>, Option<u6
     Ok((all, rate))
 }
 
-/// Formats migrations as a table, followed by their problems and notes.
+/// Formats migrations as a table, followed by their notes. Problems come last, where they are seen.
 pub(super) fn migration_table(migrations: &[MigrationInfo], empty: &str) -> String {
     let row = |migration: &MigrationInfo| {
         vec![
@@ -113,7 +113,8 @@ pub(super) fn migration_table(migrations: &[MigrationInfo], empty: &str) -> Stri
     let heads = [
         "USER", "BACK END", "STATE", "MESSAGES", "COPIED", "FAILED", "",
     ];
-    let details: String = migrations.iter().map(details).collect();
+    let mut details = notes::grouped(migrations.iter().map(|it| (&it.user, &it.notes)));
+    details.extend(migrations.iter().map(problems));
     let gap = if details.is_empty() { "" } else { "\n" };
     table(&heads, &rows, empty) + gap + &details
 }
@@ -136,7 +137,7 @@ fn remark(migration: &MigrationInfo) -> String {
     parts.join(", ")
 }
 
-fn details(migration: &MigrationInfo) -> String {
+fn problems(migration: &MigrationInfo) -> String {
     let mut lines: Vec<String> = migration.aborted.iter().cloned().collect();
     lines.extend((migration.error.iter()).map(|error| format!("error: {error}")));
     lines.extend((migration.failures.iter()).map(|item| format!("not copied: {item}")));
@@ -149,7 +150,6 @@ fn details(migration: &MigrationInfo) -> String {
                     `mailrook export --local-copy`, and scripts with `mailrook sieve get`";
         lines.push(text.to_owned());
     }
-    lines.extend(migration.notes.iter().map(|note| format!("note: {note}")));
     let user = &migration.user;
     lines
         .iter()
@@ -245,6 +245,23 @@ pub(super) mod tests {
             "1 of 3 accounts, 1400 of 2000 messages, 10.0 MB, about 2m left"
         );
         assert_eq!(estimate_seconds(&all[2..]), None);
+    }
+
+    #[test]
+    fn repeated_note_is_printed_once_and_before_the_problems() {
+        let mut all = ["a", "b", "c"].map(|name| MigrationInfo {
+            notes: vec!["common".to_owned()],
+            ..migration(name)
+        });
+        all[0].error = Some("down".to_owned());
+        all[1].notes.push("own".to_owned());
+        let text = migration_table(&all, "");
+        assert_eq!(
+            text.split_once("\n\n").unwrap().1,
+            "a@example.org and 2 more: note: common\n\
+             b@example.org: note: own\n\
+             a@example.org: error: down\n"
+        );
     }
 
     #[test]
