@@ -26,6 +26,32 @@ pub struct MigrationAccount {
     /// Password at the back end; if omitted, the back end's master or OAuth credentials are used.
     #[serde(default)]
     pub password: Option<Secret>,
+    /// Exceptions to add to those of the migration.
+    #[serde(default, skip_serializing_if = "MigrationExceptions::is_empty")]
+    pub exceptions: MigrationExceptions,
+}
+
+/// Parts of an account that its migration may leave behind.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct MigrationExceptions {
+    /// Folders to skip with their subfolders, by their names at the back end.
+    #[serde(default)]
+    pub exclude: Vec<String>,
+    /// Items that may fail, as `failures` names them, such as `UID 7 in "INBOX"`. `removal` lets the
+    /// next pass remove any number of messages.
+    #[serde(default)]
+    pub accept: Vec<String>,
+    /// True to drop the earlier exceptions first.
+    #[serde(default)]
+    pub clear: bool,
+}
+
+impl MigrationExceptions {
+    fn is_empty(&self) -> bool {
+        *self == MigrationExceptions::default()
+    }
 }
 
 /// Change to a running migration.

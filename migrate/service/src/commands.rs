@@ -5,10 +5,11 @@ use std::time::Duration;
 use futures::{FutureExt, StreamExt, TryStreamExt, future::BoxFuture, stream};
 use mailrook_admin_api::{
     AdminReply, AdminRequest, MIGRATION_BATCH_MAX, MIGRATION_PAGE_MAX, MIGRATION_PREVIEW_MAX,
-    MigrationAccount, MigrationAction, MigrationInfo, MigrationOutcome, MigrationPreview,
+    MigrationAccount, MigrationAction, MigrationExceptions, MigrationInfo, MigrationOutcome,
+    MigrationPreview,
 };
 use mailrook_admin_server::{AdminError, MigrationHost};
-use mailrook_migrate_sync::SyncError;
+use mailrook_migrate_sync::{Exceptions, SyncError};
 use mailrook_store_api::{
     DirectoryCalls, StoreError,
     meta::{AccountHome, AccountRecord, BackendSecret, ExternalHome, MetaRefusal, meta_command},
@@ -225,8 +226,8 @@ impl MigrationService {
         Ok(Some(MigrationInfo { user, ..info }))
     }
 
-    /// Starts a migration. If it is already running, replaces its password and requests a sync
-    /// pass.
+    /// Starts a migration. If it is already running, replaces its password, adds the exceptions,
+    /// and requests a sync pass.
     async fn start(
         &self,
         wanted: &MigrationAccount,
@@ -265,12 +266,16 @@ impl MigrationService {
         if is_new_login {
             home.login.clone_from(&wanted.login);
         }
+        let is_new = known.is_none();
+        let extend = move |stored: Exceptions| extended(stored, &wanted.exceptions, is_new);
         let password = (wanted.password.as_ref()).map(|it| BackendSecret::new(it.reveal()));
         let password = password.or(known.and_then(|record| record.password));
-        let source = Source::find(&*self.directory, &home, &account.address, password).await?;
+        let mut source = Source::find(&*self.directory, &home, &account.address, password).await?;
         if dry_run {
+            source.exceptions = extend(self.table.exceptions(account.id).await?)?;
             return self.preview(account.id, &source).await.map(Some);
         }
+        self.table.update_exceptions(account.id, extend).await?;
         if is_new_login {
             self.set_login(&account, &home).await?;
         }
@@ -429,6 +434,25 @@ impl MigrationService {
             _ => Err(Refusal::Skipped("the migration has ended")),
         }
     }
+}
+
+/// Adds the exceptions of a request to the stored ones. A new migration inherits none.
+fn extended(
+    stored: Exceptions,
+    more: &MigrationExceptions,
+    is_new: bool,
+) -> Result<Exceptions, Refusal> {
+    let mut exceptions = match is_new || more.clear {
+        true => Exceptions::default(),
+        false => stored,
+    };
+    for folder in &more.exclude {
+        exceptions.exclude(folder).map_err(Refusal::Refused)?;
+    }
+    for item in &more.accept {
+        exceptions.accept(item).map_err(Refusal::Refused)?;
+    }
+    Ok(exceptions)
 }
 
 fn busy<T>(record: &Migration) -> Result<T, Refusal> {

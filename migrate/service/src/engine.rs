@@ -6,8 +6,8 @@ use futures::{FutureExt, future::BoxFuture};
 use mailrook_imap_client::{ClientError, ImapClient, Login, Pop3Client, SieveClient};
 use mailrook_imap_server::ProxiedProtocol;
 use mailrook_migrate_sync::{
-    AccountSync, Connecting, OldServer, OldServerEndpoints, Survey, SyncError, SyncOptions,
-    SyncReport, SyncStores,
+    AccountSync, Connecting, Exceptions, OldServer, OldServerEndpoints, Survey, SyncError,
+    SyncOptions, SyncReport, SyncStores,
 };
 use mailrook_store_api::{
     AccountDirectory,
@@ -40,6 +40,8 @@ pub(crate) struct Source {
     pub login: String,
     /// The user's own password; `None` to use the back end's master or OAuth credentials.
     pub password: Option<BackendSecret>,
+    /// Exceptions for a dry run.
+    pub exceptions: Exceptions,
 }
 
 impl Source {
@@ -65,6 +67,7 @@ impl Source {
                     login: home.login_name(&record.backend, user),
                     backend: *record,
                     password,
+                    exceptions: Exceptions::default(),
                 });
             }
         };
@@ -160,6 +163,7 @@ impl Engine for SyncEngine {
     ) -> BoxFuture<'a, Result<Survey, SyncError>> {
         let options = SyncOptions {
             login: source.login.clone(),
+            exceptions: source.exceptions.clone(),
             ..SyncOptions::default()
         };
         async move {

@@ -9,7 +9,8 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_migrate_sync::{
-    FINDINGS_MAX, Progress, ProgressHandle, SyncError, SyncItem, SyncOptions, SyncReport,
+    Exceptions, FINDINGS_MAX, Progress, ProgressHandle, SyncError, SyncItem, SyncOptions,
+    SyncReport,
 };
 use mailrook_store_api::{
     DirectoryCalls, StoreError,
@@ -209,6 +210,7 @@ impl Job {
         }
         let (service, record) = (&self.service, &self.record);
         service.engine.forget(record.account).await?;
+        service.table.clear_exceptions(record.account).await?;
         if record.has_findings {
             let findings = service.table.findings(record).await?;
             service.table.put_findings(record, &findings).await?;
@@ -290,12 +292,14 @@ impl Job {
         let password = record.password.clone();
         let source =
             Source::find(&*service.directory, &record.home, &record.user, password).await?;
+        let exceptions = service.table.exceptions(record.account).await?;
         let progress = ProgressHandle::default();
         let options = SyncOptions {
             fencing_token: self.account.home_epoch,
             login: source.login.clone(),
             rate_limit: Arc::clone(&service.rate_limit),
             progress: progress.clone(),
+            exceptions,
         };
         let engine = service.engine.open(record.account, &source, options)?;
         Ok((engine, progress))
@@ -359,6 +363,17 @@ impl Job {
                 return self.save(change).await;
             }
         };
+        if report.exceptions.accepts_removal {
+            // The consent covers one pass, so that the next loss is noticed too.
+            let spend = |mut exceptions: Exceptions| {
+                exceptions.accepts_removal = false;
+                Ok::<_, StoreError>(exceptions)
+            };
+            self.service
+                .table
+                .update_exceptions(self.record.account, spend)
+                .await?;
+        }
         self.service.metrics.add_report(report);
         counts.bytes += report.copied_bytes;
         if report.is_complete() && step.is_mirroring() {

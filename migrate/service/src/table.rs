@@ -4,12 +4,14 @@
 //! |---|---|
 //! | `m` account | [`Migration`] |
 //! | `f` account | [`Findings`] |
+//! | `e` account | [`Exceptions`], unless there are none |
 //! | `l` | the lease of the node that runs the migrations |
 //!
 //! Each value is a version byte, then postcard.
 
 use std::{sync::Arc, time::Duration};
 
+use mailrook_migrate_sync::Exceptions;
 use mailrook_store_api::{
     SharedTables, StoreError,
     shared_state::{Codec, Edit, Scan, Table},
@@ -24,9 +26,11 @@ const ENDED_RETENTION: Duration = Duration::from_secs(30 * 86_400);
 
 const RECORD: u8 = b'm';
 const FINDINGS: u8 = b'f';
+const EXCEPTIONS: u8 = b'e';
 
 pub(crate) const RECORD_ROWS: Table<Migration> = Table::new(MIGRATIONS, Codec::VERSIONED);
 pub(crate) const FINDINGS_ROWS: Table<Findings> = Table::new(MIGRATIONS, Codec::VERSIONED);
+pub(crate) const EXCEPTIONS_ROWS: Table<Exceptions> = Table::new(MIGRATIONS, Codec::VERSIONED);
 
 /// The table of migrations.
 pub(crate) struct MigrationTable(pub Arc<dyn SharedTables>);
@@ -93,8 +97,41 @@ impl MigrationTable {
         put.apply(&*self.0).await
     }
 
-    /// Deletes the findings, then the record.
+    pub async fn exceptions(&self, account: AccountId) -> Result<Exceptions, StoreError> {
+        let key = key(EXCEPTIONS, account);
+        Ok(EXCEPTIONS_ROWS
+            .get(&*self.0, &key)
+            .await?
+            .unwrap_or_default())
+    }
+
+    /// Changes the exceptions by compare-and-swap. `change` may be called several times.
+    pub async fn update_exceptions<E: From<StoreError>>(
+        &self,
+        account: AccountId,
+        change: impl Fn(Exceptions) -> Result<Exceptions, E>,
+    ) -> Result<(), E> {
+        let edit = move |before: Option<Exceptions>| -> Result<(Edit<Exceptions>, ()), E> {
+            let before = before.unwrap_or_default();
+            let edit = match change(before.clone())? {
+                after if after == before => Edit::Keep,
+                after if after == Exceptions::default() => Edit::Delete,
+                after => Edit::Put(after, None),
+            };
+            Ok((edit, ()))
+        };
+        let key = key(EXCEPTIONS, account);
+        EXCEPTIONS_ROWS.try_update(&*self.0, &key, edit).await
+    }
+
+    pub async fn clear_exceptions(&self, account: AccountId) -> Result<(), StoreError> {
+        self.update_exceptions(account, |_| Ok(Exceptions::default()))
+            .await
+    }
+
+    /// Deletes the exceptions and the findings, then the record.
     pub async fn remove(&self, account: AccountId) -> Result<(), StoreError> {
+        self.clear_exceptions(account).await?;
         let findings = FINDINGS_ROWS.delete(&key(FINDINGS, account));
         findings.apply(&*self.0).await?;
         let record = RECORD_ROWS.delete(&key(RECORD, account));

@@ -9,7 +9,7 @@ use mailrook_store_api::{AccountDirectory, Mailstore, SharedTables};
 use mailrook_types::AccountId;
 
 use crate::{
-    OldServer, ProgressHandle, Survey, SyncError, SyncReport,
+    Exceptions, OldServer, ProgressHandle, Survey, SyncError, SyncReport,
     mirror::Depth,
     mirror_folder::GmailIndex,
     pass::{Claim, Pass, Purpose},
@@ -53,6 +53,8 @@ pub struct SyncOptions {
     pub rate_limit: Arc<BytePacer>,
     /// Progress counters that the synchronizer updates.
     pub progress: ProgressHandle,
+    /// Folders to skip and failures to accept. A rollback accepts no failure.
+    pub exceptions: Exceptions,
 }
 
 /// Synchronizer of one account. It connects on first use, keeps the connection between calls, and
@@ -77,7 +79,7 @@ impl AccountSync {
         old_server: Arc<dyn OldServer>,
         options: SyncOptions,
     ) -> AccountSync {
-        let remote = Remote::new(old_server);
+        let remote = Remote::new(old_server, options.exceptions.clone());
         AccountSync {
             worker: Worker {
                 stores,
@@ -189,7 +191,7 @@ impl Worker {
             mail: claim.mail,
             checkpoint: claim.checkpoint,
             entry: claim.entry,
-            report: SyncReport::default(),
+            report: SyncReport::with_exceptions(&self.options.exceptions),
         })
     }
 }

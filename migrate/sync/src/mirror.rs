@@ -12,7 +12,7 @@ use crate::{
     error::Fault,
     mirror_folder::GmailIndex,
     pass::Pass,
-    plan::{Plan, PlannedFolder, folder_item},
+    plan::{Plan, PlannedFolder, folder_item, readable},
 };
 
 /// Maximum rounds of the final delta. More than one is needed only if the old server still accepts
@@ -45,6 +45,7 @@ impl Pass<'_> {
         let mut before = Vec::new();
         for _ in 0..ROUNDS_MAX {
             (self.report.failed, self.report.failures) = listed.clone();
+            self.report.accepted.clear();
             self.mirror_mail(&plan, &statuses, Depth::Changes, gmail)
                 .await?;
             before = std::mem::replace(&mut statuses, self.remote.statuses(&plan.sources()).await?);
@@ -55,8 +56,10 @@ impl Pass<'_> {
         let folders = self.mail.folders().await?.folders;
         for ((planned, status), before) in plan.folders.iter().zip(&statuses).zip(&before) {
             let folder = folders.iter().find(|folder| folder.name == planned.name);
+            let accepted = self.report.accepted_in(&readable(&planned.source));
             if self.report.is_complete()
-                && let Some(difference) = difference(planned, folder, *status, status == before)
+                && let Some(difference) =
+                    difference(planned, folder, *status, accepted, status == before)
             {
                 self.report.fail(folder_item(&planned.source), difference);
             }
@@ -341,11 +344,13 @@ pub(crate) fn is_unchanged_here(planned: &PlannedFolder, link: &Link, folder: &F
         && (planned.special_use.is_none() || planned.special_use == folder.special_use)
 }
 
-/// Compares a folder's counters on both sides. Unless `is_stable`, the counts may differ.
+/// Compares a folder's counters on both sides. Unless `is_stable`, the counts may differ. The
+/// local folder lacks `accepted` messages.
 fn difference(
     planned: &PlannedFolder,
     folder: Option<&Folder>,
     status: Option<MailboxStatus>,
+    accepted: u64,
     is_stable: bool,
 ) -> Option<String> {
     let (Some(folder), Some(status)) = (folder, status) else {
@@ -357,7 +362,7 @@ fn difference(
         return Some("its UIDVALIDITY differs between the two sides".to_owned());
     }
     let (here, there) = (folder.messages, status.messages.map_or(0, u64::from));
-    if is_stable && here != there && !planned.is_all_mail {
+    if is_stable && here + accepted != there && !planned.is_all_mail {
         return Some(format!(
             "the old server counts {there} messages, but the local folder has {here}"
         ));

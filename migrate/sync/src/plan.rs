@@ -10,7 +10,8 @@ use mailrook_migrate_mailbox::{
 use mailrook_types::{MailboxName, SpecialUse};
 
 use crate::{
-    SyncError, SyncItem, SyncReport,
+    Exceptions, SyncError, SyncItem, SyncReport,
+    exceptions::is_within,
     remote::{Remote, imap},
 };
 
@@ -63,10 +64,11 @@ impl Plan {
             report.note(SyncItem::FolderList, reason);
         }
         entries.sort_by(|a, b| (plan.is_all_mail(a), &a.name).cmp(&(plan.is_all_mail(b), &b.name)));
+        note_unknown_exclusions(&remote.exceptions, &entries, report);
         entries.retain(ListEntry::is_selectable);
         entries.dedup_by(|a, b| a.name == b.name);
         entries.retain(|entry| {
-            let Some(reason) = plan.reason_to_skip(entry, is_exchange) else {
+            let Some(reason) = plan.reason_to_skip(entry, &remote.exceptions, is_exchange) else {
                 return true;
             };
             report.note(folder_item(&entry.name), format!("skipped: {reason}"));
@@ -170,11 +172,18 @@ impl Plan {
         self.is_gmail && entry.has_attribute("\\All")
     }
 
-    fn reason_to_skip(&self, entry: &ListEntry, is_exchange: bool) -> Option<&'static str> {
+    fn reason_to_skip(
+        &self,
+        entry: &ListEntry,
+        exceptions: &Exceptions,
+        is_exchange: bool,
+    ) -> Option<&'static str> {
         let is_non_mail =
             |top: &&str| entry.name == top.as_bytes() || self.is_below(&entry.name, top.as_bytes());
         if !self.is_personal(&entry.name) {
             Some("the folder belongs to another user or is public")
+        } else if exceptions.is_excluded(&readable(&entry.name), entry.delimiter) {
+            Some("the folder is excluded")
         } else if self.is_gmail
             && (entry.has_attribute("\\Flagged") || entry.has_attribute("\\Important"))
         {
@@ -249,6 +258,20 @@ pub(crate) fn readable(source: &[u8]) -> String {
 
 pub(crate) fn folder_item(source: &[u8]) -> SyncItem {
     SyncItem::Folder(readable(source))
+}
+
+fn note_unknown_exclusions(
+    exceptions: &Exceptions,
+    entries: &[ListEntry],
+    report: &mut SyncReport,
+) {
+    for top in &exceptions.excluded {
+        let is_inside = |entry: &ListEntry| is_within(&readable(&entry.name), top, entry.delimiter);
+        if !entries.iter().any(is_inside) {
+            let reason = "it is excluded, but the old server lists no folder with this name";
+            report.note(SyncItem::Folder(top.clone()), reason);
+        }
+    }
 }
 
 /// Removes the parents that Dovecot still lists as selectable after a DELETE, in violation of RFC

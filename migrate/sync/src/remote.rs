@@ -8,7 +8,7 @@ use mailrook_imap_client::{
 };
 use mailrook_types::{ModSeq, Uid, UidSet, UidValidity};
 
-use crate::{SyncError, error::Fault};
+use crate::{Exceptions, SyncError, error::Fault};
 
 /// Longest throttling pause that an operation waits for. A longer one should not occupy a worker.
 const PAUSE_MAX: Duration = Duration::from_secs(300);
@@ -143,6 +143,7 @@ impl Attempts {
 /// Connections of one account.
 pub(crate) struct Remote {
     pub server: Arc<dyn OldServer>,
+    pub exceptions: Exceptions,
     /// ManageSieve connection, kept between passes so that the final delta needs no login.
     pub sieve: Option<SieveClient>,
     /// Refusal of the POP3 login. Servers delay such a reply by seconds, so the final delta must
@@ -170,9 +171,10 @@ pub(crate) struct Listing {
 }
 
 impl Remote {
-    pub fn new(server: Arc<dyn OldServer>) -> Remote {
+    pub fn new(server: Arc<dyn OldServer>, exceptions: Exceptions) -> Remote {
         Remote {
             server,
+            exceptions,
             sieve: None,
             pop3_refusal: None,
             client: None,

@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::Exceptions;
+
 /// Maximum number of failures, and of notes, that a report lists. Further failures are only
 /// counted; a later pass lists them once the first ones are resolved.
 pub const FINDINGS_MAX: usize = 100;
@@ -32,9 +34,27 @@ pub struct SyncReport {
     pub failures: Vec<Finding>,
     /// Deliberate deviations, such as a renamed folder. They are not failures.
     pub notes: Vec<Finding>,
+    /// Items that failed, but do not count as failures because of `exceptions`.
+    pub accepted: Vec<SyncItem>,
+    /// Exceptions that apply to the operation.
+    pub exceptions: Exceptions,
 }
 
 impl SyncReport {
+    pub(crate) fn with_exceptions(exceptions: &Exceptions) -> SyncReport {
+        SyncReport {
+            exceptions: exceptions.clone(),
+            ..SyncReport::default()
+        }
+    }
+
+    /// Number of a folder's messages whose failure was accepted.
+    pub(crate) fn accepted_in(&self, name: &str) -> u64 {
+        let is_inside =
+            |item: &&SyncItem| matches!(item, SyncItem::Message { folder, .. } if folder == name);
+        self.accepted.iter().filter(is_inside).count() as u64
+    }
+
     /// True if nothing failed.
     pub fn is_complete(&self) -> bool {
         self.failed == 0
@@ -45,8 +65,13 @@ impl SyncReport {
         self.copied + self.flags_changed + self.removed
     }
 
-    /// Records a failure.
+    /// Records a failure, or a note if the failure is accepted.
     pub fn fail(&mut self, item: SyncItem, reason: impl fmt::Display) {
+        if self.exceptions.is_accepted(&item) {
+            self.note(item.clone(), "its failure was accepted");
+            self.accepted.push(item);
+            return;
+        }
         self.failed += 1;
         if self.failures.len() < FINDINGS_MAX {
             self.failures.push(Finding::new(item, &reason));

@@ -55,7 +55,10 @@ impl Pass<'_> {
         let listed: HashSet<_> = plan.sources().into_iter().collect();
         for at in 0..self.checkpoint.links.len() {
             let source = self.checkpoint.links[at].source.clone();
-            if !listed.contains(&source[..]) && self.exists(&source).await? {
+            if !listed.contains(&source[..])
+                && !plan.skipped.contains(&source)
+                && self.exists(&source).await?
+            {
                 let reason = "the old server no longer lists the folder, but has not deleted it";
                 self.report.fail(folder_item(&source), reason);
             }

@@ -7,7 +7,7 @@ use crate::{
     Survey, SurveyedFolder, SyncError, SyncItem, SyncReport,
     error::Fault,
     mirror::NO_MESSAGES,
-    pass::local_flags,
+    pass::{local_flags, message_item},
     plan::{Plan, PlannedFolder, folder_item, readable},
     remote::{Access, Remote, imap},
     rollback::NO_UIDPLUS,
@@ -16,7 +16,10 @@ use crate::{
 };
 
 pub(crate) async fn survey(remote: &mut Remote) -> Result<Survey, SyncError> {
-    let mut survey = Survey::default();
+    let mut survey = Survey {
+        report: SyncReport::with_exceptions(&remote.exceptions),
+        ..Survey::default()
+    };
     let report = &mut survey.report;
     let plan = Plan::read(remote, report).await?;
     for planned in &plan.folders {
@@ -63,6 +66,10 @@ async fn survey_folder(
         let range = span(&window);
         for message in imap!(remote, client => client.fetch_all(&range, FetchItems::METADATA))? {
             if !planned.is_all_mail || !plan.has_folder(&message) {
+                if message.size == Some(0) {
+                    let item = message_item(folder.source.clone(), message.uid);
+                    report.fail(item, "the message is empty");
+                }
                 folder.messages += 1;
                 folder.bytes = folder.bytes.saturating_add(message.size.unwrap_or(0));
                 local_flags(&message.flags.unwrap_or_default(), &planned.source, report);

@@ -6,7 +6,7 @@
 use std::{collections::HashMap, path::Path};
 
 use csv::{ReaderBuilder, StringRecord};
-use mailrook_admin_api::{MigrationAccount, Secret};
+use mailrook_admin_api::{MigrationAccount, MigrationExceptions, Secret};
 use mailrook_types::Address;
 
 use crate::{
@@ -146,6 +146,7 @@ impl Columns {
         Ok(MigrationAccount {
             login: cell(self.login).map(str::to_owned),
             password: password.and_then(plaintext).map(Secret::new),
+            exceptions: MigrationExceptions::default(),
             user,
         })
     }

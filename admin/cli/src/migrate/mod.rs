@@ -49,7 +49,7 @@ pub enum Command {
         /// fetched
         #[arg(long, value_parser = TimeSpan::parse, value_name = "TIME", default_value = "7d")]
         rollback_period: TimeSpan,
-        /// Cut over even if some items could not be copied
+        /// Cut over even if some items could not be copied; `migrate start --accept` allows single items
         #[arg(long)]
         force: bool,
     },

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use mailrook_admin_api::{AdminClient, MigrationAccount};
+use mailrook_admin_api::{AdminClient, MigrationAccount, MigrationExceptions};
 use mailrook_types::{Address, Domain};
 
 use super::list_file;
@@ -63,6 +63,7 @@ impl Selection {
             user,
             login: None,
             password: None,
+            exceptions: MigrationExceptions::default(),
         };
         Ok(users.into_iter().map(account).collect())
     }

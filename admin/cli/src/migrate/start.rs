@@ -4,7 +4,8 @@ use std::io;
 
 use clap::Args;
 use mailrook_admin_api::{
-    AdminClient, AdminRequest, MIGRATION_BATCH_MAX, MIGRATION_PREVIEW_MAX, Secret,
+    AdminClient, AdminRequest, MIGRATION_BATCH_MAX, MIGRATION_PREVIEW_MAX, MigrationExceptions,
+    Secret,
 };
 use mailrook_config::ByteSize;
 use serde_json::json;
@@ -26,6 +27,16 @@ pub struct Arguments {
     /// Set the combined rate limit of all migrations in bytes per second; "none" for no limit
     #[arg(long, value_parser = Rate::parse, value_name = "SIZE|none")]
     rate: Option<Rate>,
+    /// Skip this folder and its subfolders, named as at the back end; repeatable
+    #[arg(long, value_name = "FOLDER")]
+    exclude: Vec<String>,
+    /// Accept the failure of an item that `migrate status` names, or "removal" for a pass that stopped
+    /// because much mail is gone; repeatable
+    #[arg(long, value_name = "ITEM")]
+    accept: Vec<String>,
+    /// Drop the earlier --exclude and --accept options
+    #[arg(long)]
+    clear_exceptions: bool,
     /// Only log in and show what would be copied
     #[arg(long)]
     dry_run: bool,
@@ -81,6 +92,13 @@ pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<(), CliErr
         let mut accounts = selection.accounts(&client).await?;
         if let (true, [only]) = (is_single, &mut accounts[..]) {
             (only.login, only.password) = (arguments.login.clone(), password);
+        }
+        for account in &mut accounts {
+            account.exceptions = MigrationExceptions {
+                exclude: arguments.exclude.clone(),
+                accept: arguments.accept.clone(),
+                clear: arguments.clear_exceptions,
+            };
         }
         if let (Some(rate), false) = (arguments.rate, dry_run) {
             rate.set(&client).await?;

@@ -1,6 +1,7 @@
 //! Tests with paused time, against a model of the mail.
 
 mod crashes;
+mod exceptions;
 mod world;
 
 use std::time::Duration;

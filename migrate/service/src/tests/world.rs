@@ -5,11 +5,11 @@ use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_admin_api::{
-    AdminCall, AdminReply, AdminRequest, MigrationAccount, MigrationAction, MigrationInfo,
-    MigrationOutcome, Secret,
+    AdminCall, AdminReply, AdminRequest, MigrationAccount, MigrationAction, MigrationExceptions,
+    MigrationInfo, MigrationOutcome, Secret,
 };
 use mailrook_admin_server::MigrationHost;
-use mailrook_migrate_sync::{Survey, SyncError, SyncItem, SyncOptions, SyncReport};
+use mailrook_migrate_sync::{Exceptions, Survey, SyncError, SyncItem, SyncOptions, SyncReport};
 use mailrook_net::ShutdownSignal;
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, SharedTables, StoreError, StoreFuture,
@@ -55,6 +55,8 @@ pub struct Mail {
     pub refused_writes: u32,
     pub longest_switch: Duration,
     pub steps: Vec<Step>,
+    /// Exceptions that the last step was given.
+    pub exceptions: Exceptions,
     pub trouble: Option<(Step, Trouble)>,
 }
 
@@ -196,6 +198,7 @@ impl World {
             user: user.clone(),
             login: None,
             password: password.map(|password| Secret::new(password.to_owned())),
+            exceptions: MigrationExceptions::default(),
         };
         self.ask(AdminRequest::MigrationStart {
             accounts: vec![account],
@@ -491,10 +494,14 @@ impl Connection {
         let Connection(node, options) = self;
         let trouble = node.fenced(options.fencing_token, |mail| {
             mail.steps.push(step);
+            mail.exceptions.clone_from(&options.exceptions);
             mail.trouble.filter(|(troubled, _)| *troubled == step)
         })?;
         sleep(STEP_TIME).await;
-        let mut report = SyncReport::default();
+        let mut report = SyncReport {
+            exceptions: options.exceptions.clone(),
+            ..SyncReport::default()
+        };
         match trouble.map(|(_, trouble)| trouble) {
             Some(Trouble::Down) => return Err(SyncError::Unavailable("refused".to_owned())),
             Some(Trouble::WrongPassword) => return Err(SyncError::Login("wrong".to_owned())),

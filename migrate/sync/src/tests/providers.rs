@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::rig::*;
 use crate::{AccountSync, Connecting, OldServer, OldServerEndpoints, SyncError, SyncItem};
 
-async fn rig(server: &MockServer) -> Rig {
+pub(super) async fn rig(server: &MockServer) -> Rig {
     Rig::with(OldServerEndpoints {
         imap: server.endpoint(),
         pop3: None,
@@ -27,14 +27,14 @@ async fn rig(server: &MockServer) -> Rig {
     .await
 }
 
-fn add(server: &MockServer, folders: &[&str], n: u32) -> u64 {
+pub(super) fn add(server: &MockServer, folders: &[&str], n: u32) -> u64 {
     server.account(USER, |account| {
         account.add(folders, body(n).as_bytes(), &[])
     })
 }
 
 #[track_caller]
-fn assert_holds(here: &Snapshot, expected: &[(&str, &[u32])]) {
+pub(super) fn assert_holds(here: &Snapshot, expected: &[(&str, &[u32])]) {
     let bodies = |messages: Vec<&Message>| {
         messages
             .iter()

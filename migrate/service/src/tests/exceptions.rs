@@ -1,0 +1,72 @@
+//! Storage and lifetime of `--exclude` and `--accept`.
+
+use mailrook_admin_api::{AdminRequest, MigrationAccount, MigrationExceptions, MigrationState};
+use mailrook_migrate_sync::Exceptions;
+
+use super::{
+    CUTOVER, FINISH, following,
+    world::{Trouble, World},
+};
+use crate::{engine::Step, table::EXCEPTIONS_ROWS};
+
+/// Runs `start --accept`, and returns its refusal.
+async fn accept(world: &World, item: &str, clear: bool) -> Option<String> {
+    let account = MigrationAccount {
+        user: world.user.clone(),
+        login: None,
+        password: None,
+        exceptions: MigrationExceptions {
+            exclude: Vec::new(),
+            accept: vec![item.to_owned()],
+            clear,
+        },
+    };
+    let call = AdminRequest::migration_start(vec![account], false, false);
+    let outcome = world.ask(call.request).await;
+    world.settled().await;
+    outcome.error
+}
+
+#[tokio::test(start_paused = true)]
+async fn accepted_item_lasts_until_it_is_cleared_or_the_migration_ends() {
+    let (world, _node) = following().await;
+    world.mail.lock().trouble = Some((Step::FinalDelta, Trouble::BadMessage));
+    assert!(
+        accept(&world, "7", false)
+            .await
+            .unwrap()
+            .contains("such as")
+    );
+    for (clear, state) in [
+        (true, MigrationState::Following),
+        (false, MigrationState::CutOver),
+    ] {
+        assert_eq!(accept(&world, "UID 7 in INBOX", false).await, None);
+        assert_eq!(accept(&world, "UID 8 in INBOX", clear).await, None);
+        assert_eq!(world.change(CUTOVER).await.state, state);
+    }
+    world.change(FINISH).await;
+    let stored = world.admin.table.exceptions(world.account).await.unwrap();
+    assert_eq!(stored, Exceptions::default());
+}
+
+#[tokio::test(start_paused = true)]
+async fn removal_is_accepted_for_one_pass() {
+    let (world, _node) = following().await;
+    assert_eq!(accept(&world, "removal", false).await, None);
+    assert!(world.mail.lock().exceptions.accepts_removal);
+    world.change(CUTOVER).await;
+    assert!(!world.mail.lock().exceptions.accepts_removal);
+}
+
+#[test]
+fn stored_exceptions_keep_their_format() {
+    let mut exceptions = Exceptions::default();
+    exceptions.exclude("A").unwrap();
+    exceptions.accept("folder \"B\"").unwrap();
+    exceptions.accept("removal").unwrap();
+    assert_eq!(
+        EXCEPTIONS_ROWS.encode(&exceptions),
+        b"\x00\x01\x01A\x01\x08folder B\x01"
+    );
+}

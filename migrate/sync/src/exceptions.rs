@@ -1,0 +1,103 @@
+//! Losses that the administrator has agreed to, one by one.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::SyncItem;
+
+/// Maximum size of an account's exceptions, which must fit into one table row.
+const BYTES_MAX: usize = 64 << 10;
+
+/// Exceptions for one account. Callers may persist them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Exceptions {
+    /// Folders that are skipped with their subfolders, by their names on the old server.
+    pub(crate) excluded: BTreeSet<String>,
+    /// Items whose failure is only a note, as [`item_key`] spells them.
+    accepted: BTreeSet<String>,
+    /// True if a pass may remove any number of messages.
+    pub accepts_removal: bool,
+}
+
+impl Exceptions {
+    /// Skips a folder of the old server, and its subfolders.
+    ///
+    /// # Errors
+    /// The folder is INBOX, or there are too many exceptions.
+    pub fn exclude(&mut self, folder: &str) -> Result<(), String> {
+        if folder.is_empty() || folder.eq_ignore_ascii_case("INBOX") {
+            return Err(format!(
+                "cannot exclude {folder:?}; expected a folder other than INBOX"
+            ));
+        }
+        self.require_room(folder)?;
+        self.excluded.insert(folder.to_owned());
+        Ok(())
+    }
+
+    /// Accepts `removal`, or the failure of an item that is spelled as in a report. Its quotation
+    /// marks are optional.
+    ///
+    /// # Errors
+    /// The text names no item, or there are too many exceptions.
+    pub fn accept(&mut self, item: &str) -> Result<(), String> {
+        if item == "removal" {
+            self.accepts_removal = true;
+            return Ok(());
+        }
+        let starts = [
+            "UID ",
+            "folder ",
+            "ACL of ",
+            "Sieve script",
+            "subscriptions",
+            "POP3 UIDLs",
+        ];
+        if !starts.iter().any(|start| item.starts_with(start)) {
+            return Err(format!(
+                "cannot accept {item:?}; expected \"removal\", or an item that `mailrook migrate \
+                 status` lists as not copied, such as 'UID 7 in \"INBOX\"'"
+            ));
+        }
+        self.require_room(item)?;
+        self.accepted.insert(item_key(item));
+        Ok(())
+    }
+
+    pub(crate) fn is_accepted(&self, item: &SyncItem) -> bool {
+        self.accepted.contains(&item_key(&item.to_string()))
+    }
+
+    pub(crate) fn is_excluded(&self, folder: &str, delimiter: Option<u8>) -> bool {
+        self.excluded
+            .iter()
+            .any(|top| is_within(folder, top, delimiter))
+    }
+
+    fn require_room(&self, text: &str) -> Result<(), String> {
+        let used: usize = self
+            .excluded
+            .iter()
+            .chain(&self.accepted)
+            .map(String::len)
+            .sum();
+        match used + text.len() <= BYTES_MAX {
+            true => Ok(()),
+            false => Err(format!(
+                "an account's exceptions are limited to {BYTES_MAX} bytes"
+            )),
+        }
+    }
+}
+
+/// True if `folder` is `top` or one of its subfolders.
+pub(crate) fn is_within(folder: &str, top: &str, delimiter: Option<u8>) -> bool {
+    let rest = folder.strip_prefix(top);
+    rest.is_some_and(|rest| rest.is_empty() || rest.as_bytes().first() == delimiter.as_ref())
+}
+
+/// Drops the quotation marks, as a shell may have done.
+fn item_key(item: &str) -> String {
+    item.replace('"', "")
+}
