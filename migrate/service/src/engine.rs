@@ -96,6 +96,9 @@ pub(crate) trait Engine: Send + Sync + 'static {
     /// back end.
     fn release(&self, account: AccountId, token: u64) -> BoxFuture<'_, Result<(), SyncError>>;
 
+    /// Deletes the mail that was retained because it disappeared from the back end.
+    fn purge_retained(&self, account: AccountId) -> BoxFuture<'_, Result<(), SyncError>>;
+
     /// Deletes the account's checkpoint.
     fn forget(&self, account: AccountId) -> BoxFuture<'_, Result<(), SyncError>>;
 }
@@ -183,6 +186,10 @@ impl Engine for SyncEngine {
         let no_server = Arc::new(NoServer);
         let mut sync = AccountSync::new(self.stores.clone(), account, no_server, options);
         async move { sync.release().await }.boxed()
+    }
+
+    fn purge_retained(&self, account: AccountId) -> BoxFuture<'_, Result<(), SyncError>> {
+        mailrook_migrate_sync::purge_retained(&self.stores, account).boxed()
     }
 
     fn forget(&self, account: AccountId) -> BoxFuture<'_, Result<(), SyncError>> {

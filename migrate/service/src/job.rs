@@ -209,6 +209,9 @@ impl Job {
             self.save(|record| record.phase = phase).await?;
         }
         let (service, record) = (&self.service, &self.record);
+        if phase == Phase::Finished {
+            service.engine.purge_retained(record.account).await?;
+        }
         service.engine.forget(record.account).await?;
         service.table.clear_exceptions(record.account).await?;
         if record.has_findings {

@@ -7,6 +7,7 @@
 //! | cutover | switching | [`AccountSync::final_delta`], then [`AccountSync::release`] |
 //! | rollback period | this cluster | [`AccountSync::fetch_stragglers`] |
 //! | rollback | switching | [`AccountSync::sync_back`] |
+//! | finish | this cluster | [`purge_retained`] |
 //! | end | any | [`forget`] |
 //!
 //! Every call may be cancelled, or its process killed, at any point: the same call on any node then
@@ -28,7 +29,9 @@ mod pass;
 mod plan;
 mod progress;
 mod remote;
+mod removal_guard;
 mod report;
+mod retention;
 mod rollback;
 mod rollback_folders;
 mod scripts;
@@ -47,3 +50,4 @@ pub use exceptions::Exceptions;
 pub use progress::{Progress, ProgressHandle};
 pub use remote::{Connecting, OldServer, OldServerEndpoints};
 pub use report::{FINDINGS_MAX, Finding, Survey, SurveyedFolder, SyncItem, SyncReport};
+pub use retention::purge_retained;

@@ -13,6 +13,7 @@ use crate::{
     mirror_folder::GmailIndex,
     pass::Pass,
     plan::{Plan, PlannedFolder, folder_item, readable},
+    retention::{RETAINED, is_retained},
 };
 
 /// Maximum rounds of the final delta. More than one is needed only if the old server still accepts
@@ -97,8 +98,19 @@ impl Pass<'_> {
         depth: Depth,
         gmail: &mut GmailIndex,
     ) -> Result<(), SyncError> {
+        if plan.folders.iter().any(|folder| is_retained(&folder.name)) {
+            return Err(SyncError::Refused(format!(
+                "the folder name {RETAINED:?} is reserved; rename the folder on the old server"
+            )));
+        }
         let local = self.folders_by_name().await?;
-        self.check_for_mail(plan, statuses, &local)?;
+        self.check_removal(plan, statuses, &local)?;
+        if statuses
+            .iter()
+            .all(|status| status.is_some_and(|status| status.messages == Some(0)))
+        {
+            self.report.note(SyncItem::FolderList, NO_MESSAGES);
+        }
         self.count(plan, statuses, &local);
 
         let sources: HashSet<_> = plan.sources().into_iter().collect();
@@ -124,7 +136,7 @@ impl Pass<'_> {
                 continue;
             }
             let result = self
-                .mirror_folder(plan, planned, link.zip(folder), *status, depth, gmail)
+                .mirror_folder(plan, planned, (link, folder), *status, depth, gmail)
                 .await;
             let is_inbox_refused = planned.name.is_inbox()
                 && status.is_none()
@@ -148,44 +160,21 @@ impl Pass<'_> {
             let local = self.folders_by_name().await?;
             self.count(plan, statuses, &local);
         }
-        self.remove_deleted_folders(plan).await
+        self.remove_deleted_folders(plan).await?;
+        let first_new = match depth {
+            Depth::Changes => local.values().map(|it| (it.id, it.uid_next)).collect(),
+            Depth::Everything => HashMap::new(),
+        };
+        let result = self.prune_retained(&first_new).await;
+        self.settle(SyncItem::Folder(RETAINED.to_owned()), result)
+            .map(drop)
     }
 
+    /// Returns the local folders, without those of the retained mail.
     async fn folders_by_name(&mut self) -> Result<BTreeMap<MailboxName, Folder>, SyncError> {
         let folders = self.mail.folders().await?.folders.into_iter();
+        let folders = folders.filter(|it| !is_retained(&it.name));
         Ok(folders.map(|it| (it.name.clone(), it)).collect())
-    }
-
-    /// Refuses an account that looks newly created, as it does when its disk is not mounted.
-    fn check_for_mail(
-        &mut self,
-        plan: &Plan,
-        statuses: &[Option<MailboxStatus>],
-        local: &BTreeMap<MailboxName, Folder>,
-    ) -> Result<(), SyncError> {
-        if !statuses
-            .iter()
-            .all(|status| status.is_some_and(|status| status.messages == Some(0)))
-        {
-            return Ok(());
-        }
-        let inbox = plan
-            .folders
-            .iter()
-            .position(|folder| folder.name.is_inbox());
-        let there = inbox.and_then(|at| statuses[at]?.uid_validity);
-        let here = local
-            .get(&MailboxName::inbox())
-            .map(|inbox| inbox.uid_validity);
-        let copied: u64 = local.values().map(|folder| folder.messages).sum();
-        if copied > 0 && there != here {
-            return Err(SyncError::Refused(format!(
-                "refusing to sync: the account on the old server is empty and has a new INBOX; \
-                 the {copied} local messages are kept"
-            )));
-        }
-        self.report.note(SyncItem::FolderList, NO_MESSAGES);
-        Ok(())
     }
 
     fn count(
@@ -243,7 +232,7 @@ impl Pass<'_> {
             .clone()
             .iter()
             .rev()
-            .filter(|folder| !names.contains(&folder.name))
+            .filter(|folder| !names.contains(&folder.name) && !is_retained(&folder.name))
         {
             let link = self
                 .checkpoint
@@ -274,6 +263,10 @@ impl Pass<'_> {
                     self.report.fail(folder_item(&source), reason);
                     continue;
                 }
+            }
+            let result = self.retain_folder(folder).await;
+            if self.settle(folder_item(&source), result)?.is_none() {
+                continue;
             }
             self.mail.delete_folder(folder).await?;
             self.report.removed += folder.messages;

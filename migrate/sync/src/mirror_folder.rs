@@ -17,7 +17,7 @@ use crate::{
     mirror::{Depth, is_unchanged_here, marks, mirror_link},
     pass::{Pass, Writer, local_flags, note_dropped},
     plan::{Plan, PlannedFolder, folder_item},
-    remote::{Access, Listing, imap},
+    remote::{Access, Listing, imap, validity_changed},
     uid_ranges::{WINDOW, below, span, take_first},
 };
 
@@ -53,7 +53,7 @@ impl Pass<'_> {
         &mut self,
         plan: &Plan,
         planned: &PlannedFolder,
-        known: Option<(Link, &Folder)>,
+        (link, local): (Option<Link>, Option<&Folder>),
         status: Option<MailboxStatus>,
         depth: Depth,
         gmail: &mut GmailIndex,
@@ -61,6 +61,17 @@ impl Pass<'_> {
         let (failed_before, changes_before) = (self.report.failed, self.report.changes());
         let listing = self.remote.open(&planned.source, Access::Read).await?;
         let status = status.filter(|status| status.uid_validity == Some(listing.validity));
+        // The store replaces a folder whose UIDVALIDITY has changed.
+        if let Some(local) =
+            local.filter(|it| it.uid_validity != listing.validity && it.messages > 0)
+        {
+            // The old server has changed since `check_removal`.
+            if planned.name.is_inbox() && !self.remote.exceptions.accepts_removal {
+                return Err(validity_changed());
+            }
+            self.retain_folder(local).await?;
+        }
+        let known = link.zip(local);
         let numbers = ForeignNumbers {
             uid_validity: listing.validity,
             uid_next: listing.uid_next,
@@ -100,6 +111,7 @@ impl Pass<'_> {
         {
             let reason = "copied again: a UID names another message than before";
             self.report.note(folder_item(&planned.source), reason);
+            self.retain_folder(&scan.folder).await?;
             self.mail.reset_folder(&scan.folder).await?;
             (scan.folder, scan.here) = (self.open_mirror(planned, numbers).await?, UidSet::new());
             self.compare(&mut scan, &listing, None, false).await?;
@@ -112,7 +124,7 @@ impl Pass<'_> {
         let gone = scan.here.difference(&scan.wanted);
         if !gone.is_empty() {
             self.report.removed += gone.len();
-            self.mail.expunge(&scan.folder, gone).await?;
+            self.retain_messages(&scan.folder, gone).await?;
         }
         let folder = match self.report.changes() == changes_before {
             true => scan.folder,
@@ -139,7 +151,7 @@ impl Pass<'_> {
             if opened.keeps_uids {
                 return Ok(opened.folder);
             }
-            // The claim has made sure that the folder holds only copies.
+            self.retain_folder(&opened.folder).await?;
             self.mail.reset_folder(&opened.folder).await?;
         }
         Err(Fault::Item(

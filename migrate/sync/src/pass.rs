@@ -19,6 +19,7 @@ use crate::{
     error::Fault,
     plan::{folder_item, readable},
     remote::Remote,
+    retention::is_retained,
 };
 
 /// Operation for which a worker claims the local account.
@@ -101,6 +102,7 @@ async fn require_only_copies(mail: &AccountMail, checkpoint: &Checkpoint) -> Res
     let is_copy = |folder: &Folder| {
         let mut links = checkpoint.links.iter();
         folder.messages == 0
+            || is_retained(&folder.name)
             || links.any(|link| {
                 link.mailbox == Some(folder.id) && link.local_modseq == folder.highest_modseq
             })

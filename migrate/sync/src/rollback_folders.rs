@@ -49,6 +49,9 @@ impl Pass<'_> {
             }
         }
         for folder in &folders {
+            if self.holds_only_retained(folder).await? {
+                continue;
+            }
             let result = self.put_in_place(plan, folder, &folders, &stuck).await;
             self.settle(SyncItem::Folder(folder.name.to_string()), result)?;
         }

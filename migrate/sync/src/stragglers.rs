@@ -3,7 +3,7 @@
 //! A straggler is any message whose UID the link has not accounted for. The store remembers its
 //! origin in the same commit, so one that is fetched again after a crash is not added again.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use mailrook_imap_client::{FetchItems, FetchedMessage};
 use mailrook_migrate_mailbox::{Folder, MessageOrigin, UidChoice};
@@ -164,7 +164,11 @@ impl Pass<'_> {
         let folder = folder.ok_or_else(|| Fault::Item("the account has no INBOX".to_owned()))?;
         let (source, validity) = (link.source.clone(), link.validity.get().to_be_bytes());
         let present = match link.is_renumbered {
-            true => self.body_digests(folder).await?,
+            true => self
+                .body_digests(folder, Uid::MIN)
+                .await?
+                .into_values()
+                .collect(),
             false => HashSet::new(),
         };
         let origin = |uid: Uid| {
@@ -202,9 +206,13 @@ impl Pass<'_> {
         written.and(downloaded)
     }
 
-    /// Returns a digest of each message's content in a folder.
-    async fn body_digests(&mut self, folder: &Folder) -> Result<HashSet<[u8; 32]>, Fault> {
-        let (mut digests, mut first) = (HashSet::new(), Some(Uid::MIN));
+    /// Returns a digest of each message's content in a folder, from a UID on.
+    pub async fn body_digests(
+        &mut self,
+        folder: &Folder,
+        from: Uid,
+    ) -> Result<BTreeMap<Uid, [u8; 32]>, Fault> {
+        let (mut digests, mut first) = (BTreeMap::new(), Some(from));
         while let Some(uid) = first {
             let uids = UidSet::from_range(uid..=Uid::MAX);
             let page = self
@@ -213,7 +221,7 @@ impl Pass<'_> {
                 .details(self.account, folder.id, uids, DETAILS_PAGE);
             let page = page.await?.unwrap_or_default();
             first = page.last().and_then(|last| last.uid.next());
-            digests.extend(page.iter().map(|detail| detail.hash.0));
+            digests.extend(page.iter().map(|detail| (detail.uid, detail.hash.0)));
         }
         Ok(digests)
     }

@@ -5,5 +5,6 @@ mod exceptions;
 mod interruptions;
 mod providers;
 mod relay;
+mod removal;
 mod rig;
 mod round_trip;

@@ -457,6 +457,16 @@ async fn back_end_is_in_use_until_the_migration_ends() {
     assert_eq!(user_of("old").await.unwrap(), None);
 }
 
+#[tokio::test(start_paused = true)]
+async fn retained_mail_is_purged_only_by_finish() {
+    for action in [ROLLBACK, FINISH] {
+        let (world, _node) = following().await;
+        world.change(CUTOVER).await;
+        world.change(action).await;
+        assert_eq!(world.mail.lock().is_purged, action == FINISH);
+    }
+}
+
 #[test]
 fn stored_values_of_version_0_are_readable() {
     let home = ExternalHome {

@@ -51,6 +51,7 @@ pub struct Mail {
     pub token: u64,
     pub is_exclusive: bool,
     pub has_checkpoint: bool,
+    pub is_purged: bool,
     /// Writes of the user to a fenced shard.
     pub refused_writes: u32,
     pub longest_switch: Duration,
@@ -476,6 +477,14 @@ impl Engine for Node {
     fn release(&self, _: AccountId, token: u64) -> BoxFuture<'_, Result<(), SyncError>> {
         let write = async move { self.fenced(token, |mail| mail.is_exclusive = false) };
         self.write(write).boxed()
+    }
+
+    fn purge_retained(&self, _: AccountId) -> BoxFuture<'_, Result<(), SyncError>> {
+        self.write(async {
+            self.mail.lock().is_purged = true;
+            Ok(())
+        })
+        .boxed()
     }
 
     fn forget(&self, _: AccountId) -> BoxFuture<'_, Result<(), SyncError>> {

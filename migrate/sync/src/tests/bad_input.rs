@@ -146,9 +146,12 @@ async fn account_that_reappears_empty_deletes_nothing() {
     // Within the same second, the new INBOX would get the UIDVALIDITY of the old one.
     let old = before["INBOX"].validity.to_string();
     edit(&rig, move |line| Some(line.replace(&old, "7")));
-    assert!(
-        matches!(worker.sync().await, Err(SyncError::Refused(text)) if text.contains("is empty"))
-    );
+    for n in [7, 8] {
+        assert!(
+            matches!(worker.sync().await, Err(SyncError::Refused(text)) if text.contains("new INBOX"))
+        );
+        append(&mut rig.old_client().await, "INBOX", [n]).await;
+    }
     assert_eq!(rig.here().await, before);
 }
 

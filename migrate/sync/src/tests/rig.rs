@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 use super::relay::{self, Control, SteppedTables};
 use crate::{
     AccountSync, OldServer, OldServerEndpoints, SyncError, SyncOptions, SyncReport, SyncStores,
-    plan::readable,
+    plan::readable, retention::is_retained,
 };
 
 pub const USER: &str = "user1@example.test";
@@ -182,9 +182,21 @@ impl Rig {
             .map(drop)
     }
 
+    /// Returns the local folders, without those of the retained mail.
     pub async fn here(&self) -> Snapshot {
+        self.snapshot(false).await
+    }
+
+    pub async fn retained(&self) -> Snapshot {
+        self.snapshot(true).await
+    }
+
+    async fn snapshot(&self, of_retained: bool) -> Snapshot {
         let (mail, mut snapshot) = (self.mail(), Snapshot::new());
         for folder in mail.folders().await.unwrap().folders {
+            if is_retained(&folder.name) != of_retained {
+                continue;
+            }
             let (mut messages, mut uids) = (BTreeMap::new(), mail.uids(&folder).await.unwrap());
             while !uids.is_empty() {
                 for stored in mail.read_messages(&folder, uids.clone()).await.unwrap() {

@@ -52,7 +52,10 @@ pub struct User {
 impl Session {
     fn new(mut imap: Imap) -> io::Result<Session> {
         imap.plain_appends = true;
-        let work = imap.list()?.into_iter().find(|name| name.ends_with("Work"));
+        let work = imap
+            .list()?
+            .into_iter()
+            .find(|name| name == "Work" || name == "INBOX.Work");
         let capabilities = imap.ok("CAPABILITY")?.lines().concat();
         Ok(Session {
             work: work.ok_or_else(|| io::Error::other("the folder Work is missing"))?,

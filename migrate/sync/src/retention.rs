@@ -1,0 +1,209 @@
+//! Mail that has disappeared from the old server, of which the mirror may have the last copy.
+//!
+//! A pass moves such mail from a folder `X` to `Removed during migration/X`, where it stays until
+//! the migration is finished. Each retained message gets an origin that derives from its new UID,
+//! which tells it from mail that the user files there after the cutover.
+
+use std::collections::{HashMap, HashSet};
+
+use mailrook_migrate_mailbox::{
+    AccountMail, AddOutcome, Folder, ForeignMessage, MailError, MessageOrigin, UidChoice,
+};
+use mailrook_types::{AccountId, MailboxId, MailboxName, Uid, UidSet};
+
+use crate::{SyncError, SyncItem, SyncStores, error::Fault, exceptions::is_within, pass::Pass};
+
+/// Top-level folder of the retained mail.
+pub(crate) const RETAINED: &str = "Removed during migration";
+
+/// True for [`RETAINED`] and its subfolders.
+pub(crate) fn is_retained(name: &MailboxName) -> bool {
+    is_within(name.as_str(), RETAINED, Some(b'/'))
+}
+
+/// Deletes the mail that the passes of a finished migration have retained. Idempotent.
+pub async fn purge_retained(stores: &SyncStores, account: AccountId) -> Result<(), SyncError> {
+    match purge(&AccountMail::open(stores.for_mail(), account)).await {
+        Err(error @ (MailError::Unavailable(_) | MailError::NoSuchFolder)) => Err(error.into()),
+        // A lasting refusal leaves the folder to its user, and must not keep the migration open.
+        _ => Ok(()),
+    }
+}
+
+async fn purge(mail: &AccountMail) -> Result<(), MailError> {
+    for folder in mail.folders().await?.folders {
+        if is_retained(&folder.name) {
+            let uids = retained_uids(mail, &folder).await?;
+            mail.expunge(&folder, uids).await?;
+        }
+    }
+    delete_empty_folders(mail).await
+}
+
+impl Pass<'_> {
+    /// Moves messages to the retained mail, one batch at a time. A crash may duplicate one batch.
+    pub async fn retain_messages(
+        &mut self,
+        folder: &Folder,
+        mut uids: UidSet,
+    ) -> Result<(), Fault> {
+        if uids.is_empty() {
+            return Ok(());
+        }
+        // The prefix can make a name too long.
+        let name = MailboxName::parse(&format!("{RETAINED}/{}", folder.name))
+            .or_else(|_| MailboxName::parse(RETAINED))
+            .expect("letters and spaces are a valid name");
+        let target = self.mail.open_folder(&name, None, None).await?.folder;
+        let mut next = target.uid_next.get();
+        while !uids.is_empty() {
+            let (mut originals, mut copies) = (Vec::new(), Vec::new());
+            for message in self.mail.read_messages(folder, uids.clone()).await? {
+                if let Some(damage) = message.damage {
+                    return Err(cannot_retain(&damage));
+                }
+                originals.push(message.entry.uid);
+                copies.push(ForeignMessage {
+                    uid: UidChoice::New(origin(next)),
+                    flags: message.entry.flags,
+                    date: Some(message.entry.internal_date),
+                    content: message.content,
+                });
+                next = next.wrapping_add(1);
+            }
+            if copies.is_empty() {
+                break;
+            }
+            let outcomes = self.mail.add_messages(&target, copies).await?.outcomes;
+            let mut copied = UidSet::new();
+            for (uid, outcome) in originals.into_iter().zip(outcomes) {
+                match outcome {
+                    AddOutcome::Added(_) => copied.insert(uid),
+                    // Another message has this origin. The next batch uses a new one.
+                    AddOutcome::Present(_) => {}
+                    AddOutcome::Failed(reason) => return Err(cannot_retain(&reason)),
+                }
+            }
+            uids = uids.difference(&copied);
+            self.mail.expunge(folder, copied).await?;
+        }
+        Ok(())
+    }
+
+    /// Empties a folder that is about to be deleted or replaced.
+    pub async fn retain_folder(&mut self, folder: &Folder) -> Result<(), Fault> {
+        let uids = self.mail.uids(folder).await?;
+        self.retain_messages(folder, uids).await
+    }
+
+    /// Drops the retained messages that were only moved, or have returned, and reports the rest.
+    /// Folders in `first_new` are searched only from that UID on.
+    pub async fn prune_retained(
+        &mut self,
+        first_new: &HashMap<MailboxId, Uid>,
+    ) -> Result<(), Fault> {
+        let folders = self.mail.folders().await?.folders.into_iter();
+        let (retained, live): (Vec<_>, Vec<_>) = folders.partition(|it| is_retained(&it.name));
+        if retained.is_empty() {
+            return Ok(());
+        }
+        let mut present = HashSet::new();
+        for folder in &live {
+            let first = first_new.get(&folder.id).copied().unwrap_or(Uid::MIN);
+            if first < folder.uid_next {
+                present.extend(self.body_digests(folder, first).await?.into_values());
+            }
+        }
+        if !present.is_empty() {
+            for folder in &retained {
+                let mut digests = self.body_digests(folder, Uid::MIN).await?;
+                digests.retain(|_, digest| present.contains(digest));
+                if !digests.is_empty() {
+                    let uids: UidSet = digests.into_keys().collect();
+                    self.mail.expunge(folder, uids).await?;
+                }
+            }
+        }
+        delete_empty_folders(&self.mail).await?;
+        self.report_retained().await
+    }
+
+    /// Notes that there is retained mail. Fails if it would cause new mail to be refused.
+    async fn report_retained(&mut self) -> Result<(), Fault> {
+        let mut folders = self.mail.folders().await?.folders;
+        folders.retain(|folder| is_retained(&folder.name));
+        if folders.is_empty() {
+            return Ok(());
+        }
+        let reason =
+            "mail that was deleted on the old server stays here until the migration is finished";
+        self.report
+            .note(SyncItem::Folder(RETAINED.to_owned()), reason);
+        let usage = self
+            .stores
+            .mailstore
+            .quota(self.account)
+            .await?
+            .unwrap_or_default();
+        let bytes: u64 = folders.iter().map(|folder| folder.size_bytes).sum();
+        let messages: u64 = folders.iter().map(|folder| folder.messages).sum();
+        let fills = |limit: Option<u64>, used: u64, retained: u64| {
+            limit.is_some_and(|limit| used >= limit && used.saturating_sub(retained) < limit)
+        };
+        if fills(usage.limit.storage_bytes, usage.storage_bytes, bytes)
+            || fills(usage.limit.messages, usage.messages, messages)
+        {
+            return Err(Fault::Item(
+                "it fills the account's quota; raise the quota until the migration is finished"
+                    .to_owned(),
+            ));
+        }
+        Ok(())
+    }
+
+    /// True if a rollback must leave the folder out, because the user has put nothing into it.
+    pub async fn holds_only_retained(&mut self, folder: &Folder) -> Result<bool, SyncError> {
+        let is_linked = self
+            .checkpoint
+            .links
+            .iter()
+            .any(|link| link.mailbox == Some(folder.id));
+        if is_linked || !is_retained(&folder.name) {
+            return Ok(false);
+        }
+        Ok(retained_uids(&self.mail, folder).await?.len() == folder.messages)
+    }
+}
+
+/// Returns the messages of a folder that a pass has put there.
+async fn retained_uids(mail: &AccountMail, folder: &Folder) -> Result<UidSet, MailError> {
+    let uids = mail.uids(folder).await?;
+    let origins: Vec<_> = uids.iter().map(|uid| origin(uid.get())).collect();
+    let found = mail.find_origins(folder, origins).await?;
+    Ok(uids.intersection(&found.into_iter().flatten().collect()))
+}
+
+/// Deletes the retained folders that have no mail in or below them, children first.
+async fn delete_empty_folders(mail: &AccountMail) -> Result<(), MailError> {
+    let mut folders = mail.folders().await?.folders;
+    folders.retain(|folder| is_retained(&folder.name));
+    let mut used: Vec<MailboxName> = Vec::new();
+    while let Some(folder) = folders.pop() {
+        if folder.messages > 0 || used.iter().any(|name| name.is_below(&folder.name)) {
+            used.push(folder.name);
+        } else {
+            mail.delete_folder(&folder).await?;
+        }
+    }
+    Ok(())
+}
+
+fn origin(uid: u32) -> MessageOrigin {
+    MessageOrigin::new(format!("retained {uid}").as_bytes())
+}
+
+fn cannot_retain(reason: &str) -> Fault {
+    Fault::Item(format!(
+        "a deleted message cannot be moved to {RETAINED:?}: {reason}"
+    ))
+}

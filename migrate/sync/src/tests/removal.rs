@@ -1,0 +1,130 @@
+//! Mail that disappears from the old server.
+
+use std::collections::BTreeSet;
+
+use mailrook_store_api::shard::{AccountAdminOperation, AccountOperation, QuotaLimit};
+use mailrook_test_providers::MockServer;
+use rand::{Rng, SeedableRng, rngs::StdRng};
+
+use super::{
+    providers::{add, assert_holds, rig},
+    rig::{Snapshot, USER, complete},
+};
+use crate::purge_retained;
+
+const RETAINED_INBOX: &str = "Removed during migration/INBOX";
+
+fn bodies(snapshot: &Snapshot) -> BTreeSet<String> {
+    let messages = snapshot
+        .values()
+        .flat_map(|folder| folder.messages.values());
+    messages.map(|message| message.body.clone()).collect()
+}
+
+#[tokio::test]
+async fn every_copied_message_is_either_mirrored_or_retained() {
+    let server = MockServer::microsoft365().await;
+    let mut rig = rig(&server).await;
+    rig.options.exceptions.accepts_removal = true;
+    let (mut worker, mut rng) = (rig.worker(), StdRng::seed_from_u64(1));
+    let (mut ids, mut copied) = (Vec::new(), BTreeSet::new());
+    for n in 0..30 {
+        let [one, other] = [(); 2].map(|()| ["INBOX", "A", "A/a", "B"][rng.random_range(0..4)]);
+        ids.push(add(&server, &[one], n));
+        let id = ids[rng.random_range(0..ids.len())];
+        server.account(USER, |account| match n % 6 {
+            0 | 1 => account.set_folders(id, &[other]),
+            2 | 3 => account.remove(id),
+            4 if other != "INBOX" => account.delete_folder(other),
+            _ => {
+                account.delete_folder(other);
+                account.create_folder(other);
+            }
+        });
+        complete(worker.sync().await);
+        let mirrored = bodies(&rig.here().await);
+        assert_eq!(mirrored, bodies(&rig.there().await));
+        copied.extend(mirrored.iter().cloned());
+        assert_eq!(
+            bodies(&rig.retained().await),
+            &copied - &mirrored,
+            "step {n}"
+        );
+    }
+    assert!(!rig.retained().await.is_empty());
+    worker.release().await.unwrap();
+    purge_retained(&rig.stores, rig.account).await.unwrap();
+    assert_eq!(rig.retained().await, Snapshot::new());
+}
+
+#[tokio::test]
+async fn new_home_with_one_message_stops_the_sync_until_it_is_accepted() {
+    let server = MockServer::microsoft365().await;
+    add(&server, &["INBOX"], 1);
+    add(&server, &["Work"], 2);
+    let mut rig = rig(&server).await;
+    complete(rig.worker().sync().await);
+    let before = rig.here().await;
+    for folder in ["INBOX", "Work"] {
+        server.account(USER, |account| account.delete_folder(folder));
+    }
+    // New mail soon outnumbers the lost mail.
+    for n in 3..=5 {
+        add(&server, &["INBOX"], n);
+        let error = rig.worker().final_delta().await.unwrap_err();
+        assert!(error.to_string().contains("--accept removal"), "{error}");
+        assert_eq!(rig.here().await, before);
+    }
+    rig.options.exceptions.accept("removal").unwrap();
+    complete(rig.worker().final_delta().await);
+    assert_holds(&rig.here().await, &[("INBOX", &[3, 4, 5])]);
+    assert_eq!(bodies(&rig.retained().await), bodies(&before));
+}
+
+#[tokio::test]
+async fn loss_of_much_mail_stops_the_sync_but_tidying_does_not() {
+    let server = MockServer::microsoft365().await;
+    let ids: Vec<_> = (0..60).map(|n| add(&server, &["INBOX"], n)).collect();
+    let remove = |ids: &[u64]| {
+        for id in ids {
+            server.account(USER, |account| account.remove(*id));
+        }
+    };
+    let mut rig = rig(&server).await;
+    let mut worker = rig.worker();
+    complete(worker.sync().await);
+    for id in &ids[..30] {
+        server.account(USER, |account| account.set_folders(*id, &["\\Trash"]));
+    }
+    complete(worker.sync().await);
+    remove(&ids[..30]);
+    complete(worker.sync().await);
+    remove(&ids[30..58]);
+    let error = worker.sync().await.unwrap_err().to_string();
+    assert!(error.contains("only 2 messages instead of 30"), "{error}");
+    assert_eq!(rig.folder("INBOX").await.messages, 30);
+}
+
+#[tokio::test]
+async fn retained_mail_is_told_from_the_mail_of_the_user() {
+    let server = MockServer::microsoft365().await;
+    let id = add(&server, &["INBOX"], 1);
+    let mut rig = rig(&server).await;
+    let mut worker = rig.worker();
+    complete(worker.sync().await);
+    server.account(USER, |account| account.remove(id));
+    for (messages, failed) in [(Some(1), 1), (None, 0)] {
+        let quota = AccountAdminOperation::SetQuota(QuotaLimit {
+            storage_bytes: None,
+            messages,
+        });
+        rig.execute(AccountOperation::Account(quota)).await.unwrap();
+        assert_eq!(worker.final_delta().await.unwrap().failed, failed);
+    }
+    assert_eq!(complete(worker.sync_back().await).copied, 0);
+
+    worker.release().await.unwrap();
+    rig.append_here(RETAINED_INBOX, 2).await.unwrap();
+    purge_retained(&rig.stores, rig.account).await.unwrap();
+    assert_holds(&rig.retained().await, &[(RETAINED_INBOX, &[2])]);
+}
