@@ -13,6 +13,7 @@ use crate::{
     mirror::Depth,
     mirror_folder::GmailIndex,
     pass::{Claim, Pass, Purpose},
+    providers::MailSearch,
     remote::Remote,
     survey::survey,
 };
@@ -111,6 +112,7 @@ impl AccountSync {
     /// [`AccountSync::sync`] before the account is switching.
     pub async fn verify(&mut self) -> Result<SyncReport, SyncError> {
         let mut pass = self.worker.begin(Purpose::Mirror, Pace::Limited).await?;
+        pass.remote.mail_search.is_sampled = false;
         pass.mirror(Depth::Everything, &mut self.gmail).await?;
         pass.finish().await
     }
@@ -178,6 +180,15 @@ impl Worker {
             purpose,
         )
         .await?;
+        self.remote.mail_search = MailSearch {
+            copied: claim
+                .checkpoint
+                .links
+                .iter()
+                .map(|link| link.source.clone())
+                .collect(),
+            is_sampled: true,
+        };
         Ok(Pass {
             remote: &mut self.remote,
             stores: &self.stores,

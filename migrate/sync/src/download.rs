@@ -179,7 +179,7 @@ impl Download<'_> {
 
 /// True for a notice that the server sends in place of a message. Delivered mail has a `Received`
 /// field, so no sender can block a migration with such a subject.
-fn is_placeholder(message: &[u8]) -> bool {
+pub(crate) fn is_placeholder(message: &[u8]) -> bool {
     let has_field = |start: &[u8]| {
         let lines = message.split(|byte| *byte == b'\n');
         let mut header = lines.take_while(|line| !matches!(line, [] | [b'\r']));

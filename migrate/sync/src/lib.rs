@@ -28,6 +28,7 @@ mod mirror_folder;
 mod pass;
 mod plan;
 mod progress;
+mod providers;
 mod remote;
 mod removal_guard;
 mod report;

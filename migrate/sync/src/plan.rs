@@ -12,11 +12,9 @@ use mailrook_types::{MailboxName, SpecialUse};
 use crate::{
     Exceptions, SyncError, SyncItem, SyncReport,
     exceptions::is_within,
+    providers::{check_gmail_settings, folders_without_mail},
     remote::{Remote, imap},
 };
-
-/// Top-level folders of Exchange whose items are not mail.
-const EXCHANGE_NON_MAIL: [&str; 5] = ["Calendar", "Contacts", "Files", "Journal", "Tasks"];
 
 /// Result of listing the folders on the old server.
 pub(crate) struct Plan {
@@ -68,13 +66,18 @@ impl Plan {
         entries.retain(ListEntry::is_selectable);
         entries.dedup_by(|a, b| a.name == b.name);
         entries.retain(|entry| {
-            let Some(reason) = plan.reason_to_skip(entry, &remote.exceptions, is_exchange) else {
+            let Some(reason) = plan.reason_to_skip(entry, &remote.exceptions) else {
                 return true;
             };
             report.note(folder_item(&entry.name), format!("skipped: {reason}"));
             plan.skipped.insert(entry.name.clone());
             false
         });
+        if is_exchange {
+            plan.skipped
+                .extend(folders_without_mail(remote, &entries, report).await?);
+            entries.retain(|entry| !plan.skipped.contains(&entry.name));
+        }
         drop_deleted_parents(remote, &mut entries, report).await?;
         plan.forbids_inferiors = entries.len() > 1
             && (entries.iter())
@@ -86,9 +89,8 @@ impl Plan {
                     .to_owned(),
             ));
         }
-        if plan.is_gmail && !plan.folders.iter().any(|folder| folder.is_all_mail) {
-            let reason = "Gmail hides All Mail, and with it the archived messages; enable \"Show in IMAP\" for it";
-            report.fail(SyncItem::FolderList, reason);
+        if plan.is_gmail {
+            check_gmail_settings(remote, &plan, report).await?;
         }
         Ok(plan)
     }
@@ -172,14 +174,7 @@ impl Plan {
         self.is_gmail && entry.has_attribute("\\All")
     }
 
-    fn reason_to_skip(
-        &self,
-        entry: &ListEntry,
-        exceptions: &Exceptions,
-        is_exchange: bool,
-    ) -> Option<&'static str> {
-        let is_non_mail =
-            |top: &&str| entry.name == top.as_bytes() || self.is_below(&entry.name, top.as_bytes());
+    fn reason_to_skip(&self, entry: &ListEntry, exceptions: &Exceptions) -> Option<&'static str> {
         if !self.is_personal(&entry.name) {
             Some("the folder belongs to another user or is public")
         } else if exceptions.is_excluded(&readable(&entry.name), entry.delimiter) {
@@ -188,8 +183,6 @@ impl Plan {
             && (entry.has_attribute("\\Flagged") || entry.has_attribute("\\Important"))
         {
             Some("the folder is virtual, and only shows messages of other folders")
-        } else if is_exchange && EXCHANGE_NON_MAIL.iter().any(is_non_mail) {
-            Some("the folder holds no mail")
         } else {
             None
         }

@@ -8,7 +8,7 @@ use mailrook_imap_client::{
 };
 use mailrook_types::{ModSeq, Uid, UidSet, UidValidity};
 
-use crate::{Exceptions, SyncError, error::Fault};
+use crate::{Exceptions, SyncError, error::Fault, providers::MailSearch};
 
 /// Longest throttling pause that an operation waits for. A longer one should not occupy a worker.
 const PAUSE_MAX: Duration = Duration::from_secs(300);
@@ -144,6 +144,7 @@ impl Attempts {
 pub(crate) struct Remote {
     pub server: Arc<dyn OldServer>,
     pub exceptions: Exceptions,
+    pub mail_search: MailSearch,
     /// ManageSieve connection, kept between passes so that the final delta needs no login.
     pub sieve: Option<SieveClient>,
     /// Refusal of the POP3 login. Servers delay such a reply by seconds, so the final delta must
@@ -175,6 +176,7 @@ impl Remote {
         Remote {
             server,
             exceptions,
+            mail_search: MailSearch::default(),
             sieve: None,
             pop3_refusal: None,
             client: None,

@@ -33,6 +33,11 @@ pub(super) fn add(server: &MockServer, folders: &[&str], n: u32) -> u64 {
     })
 }
 
+fn add_non_mail(server: &MockServer, folder: &str) {
+    let notice = b"Subject: Retrieval using the IMAP4 protocol failed for 1\r\n\r\ntext\r\n";
+    server.account(USER, |account| account.add(&[folder], notice, &[]));
+}
+
 #[track_caller]
 pub(super) fn assert_holds(here: &Snapshot, expected: &[(&str, &[u32])]) {
     let bodies = |messages: Vec<&Message>| {
@@ -120,7 +125,7 @@ async fn gmail_download_limit_ends_the_pass_and_keeps_its_progress() {
 async fn microsoft_throttling_and_expired_tokens_only_delay() {
     let microsoft = MockServer::microsoft365().await;
     add(&microsoft, &["INBOX"], 1);
-    add(&microsoft, &["Calendar"], 2);
+    add_non_mail(&microsoft, "Calendar");
     let wait = Duration::from_millis(20);
     let mut unthrottled = rig(&microsoft).await;
     complete(unthrottled.worker().sync().await);
@@ -281,4 +286,39 @@ async fn last_delta_does_not_repeat_a_refused_pop3_login() {
     let notes = complete(worker.final_delta().await).notes;
     assert!(notes.iter().any(|note| note.item == SyncItem::Uidls));
     assert_eq!(old.1.load(Ordering::Relaxed), 1);
+}
+
+#[tokio::test]
+async fn exchange_folder_is_skipped_only_if_it_holds_no_mail() {
+    let server = MockServer::microsoft365().await;
+    add(&server, &["Files/Invoices"], 1);
+    add_non_mail(&server, "Calendar");
+    let mut rig = rig(&server).await;
+    let mut worker = rig.worker();
+    complete(worker.sync().await);
+    assert_holds(&rig.here().await, &[("Files/Invoices", &[1])]);
+
+    // Verification also finds mail behind many other items, and later passes keep it.
+    add(&server, &["Tasks"], 2);
+    for _ in 0..21 {
+        add_non_mail(&server, "Tasks");
+    }
+    assert_eq!(worker.verify().await.unwrap().failed, 21);
+    worker.final_delta().await.unwrap();
+    assert_holds(
+        &rig.here().await,
+        &[("Files/Invoices", &[1]), ("Tasks", &[2])],
+    );
+}
+
+#[tokio::test]
+async fn gmail_folder_size_limit_is_a_failure() {
+    let gmail = MockServer::gmail().await;
+    add(&gmail, &[], 1);
+    let mut rig = rig(&gmail).await;
+    *rig.control.edit.lock() = Some(Box::new(|line| {
+        Some(line.replace("MESSAGES 1 ", "MESSAGES 1000 "))
+    }));
+    let report = rig.worker().final_delta().await.unwrap();
+    assert!(report.failures[0].reason.contains("folder size limit"));
 }
