@@ -31,9 +31,9 @@ pub use connection::{Io, RawConnection};
 pub use endpoint::{Endpoint, Forwarding, Origin, Security, Timeouts};
 pub use error::{ClientError, Result};
 pub use imap::{
-    AclEntry, CopyUid, Fetch, FetchItems, FetchedMessage, ImapClient, InternalDate, ListEntry,
-    MailboxStatus, Namespace, Namespaces, NewMessage, RESPONSE_BYTES_MAX, SelectedMailbox,
-    StoreMode, all_uids,
+    AclEntry, CopyUid, FLAG_SCAN_MAILBOXES_MAX, Fetch, FetchItems, FetchedMessage, ImapClient,
+    InternalDate, ListEntry, MailboxFlags, MailboxStatus, Namespace, Namespaces, NewMessage,
+    RESPONSE_BYTES_MAX, SelectedMailbox, StoreMode, all_uids,
 };
 pub use login::{Login, MasterForm, Secret};
 pub use mailrook_net::Trust;

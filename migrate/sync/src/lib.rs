@@ -43,6 +43,7 @@ mod survey;
 mod tests;
 mod uid_ranges;
 mod uidls;
+mod unchanged;
 
 pub use account_sync::{AccountSync, SyncOptions, SyncStores};
 pub use checkpoint::forget;

@@ -113,26 +113,20 @@ impl Pass<'_> {
         }
         self.count(plan, statuses, &local);
 
-        let sources: HashSet<_> = plan.sources().into_iter().collect();
-        let links = &self.checkpoint.links;
-        let has_same_folders = links.len() == sources.len()
-            && links.iter().all(|link| sources.contains(&link.source[..]));
-        let known: HashMap<_, _> = links
-            .iter()
-            .map(|link| (link.source.clone(), link.clone()))
-            .collect();
-        for (planned, status) in plan.folders.iter().zip(statuses) {
-            let mut link = known.get(&planned.source).cloned();
-            // Rescan Gmail's All Mail if the folder list has changed: it determines which messages
-            // count as archived.
-            if let Some(link) = link
-                .as_mut()
-                .filter(|_| planned.is_all_mail && !has_same_folders)
-            {
-                link.marks = None;
+        let known = self.links_by_source(plan);
+        let unchanged = match depth {
+            Depth::Changes => {
+                self.unchanged_folders(plan, statuses, &known, &local)
+                    .await?
             }
-            let folder = local.get(&planned.name);
-            if depth == Depth::Changes && is_unchanged(planned, link.as_ref(), folder, *status) {
+            Depth::Everything => HashSet::new(),
+        };
+        for (planned, status) in plan.folders.iter().zip(statuses) {
+            let (link, folder) = (
+                known.get(&planned.source).cloned(),
+                local.get(&planned.name),
+            );
+            if folder.is_some_and(|folder| unchanged.contains(&folder.id)) {
                 continue;
             }
             let result = self
@@ -168,6 +162,24 @@ impl Pass<'_> {
         let result = self.prune_retained(&first_new).await;
         self.settle(SyncItem::Folder(RETAINED.to_owned()), result)
             .map(drop)
+    }
+
+    fn links_by_source(&self, plan: &Plan) -> HashMap<Vec<u8>, Link> {
+        let links = self.checkpoint.links.iter();
+        let mut known: HashMap<_, _> = links
+            .map(|link| (link.source.clone(), link.clone()))
+            .collect();
+        let has_same_folders = known.len() == plan.folders.len()
+            && plan.folders.iter().all(|it| known.contains_key(&it.source));
+        // Rescan Gmail's All Mail if the folder list has changed: it determines which messages
+        // count as archived.
+        if !has_same_folders
+            && let Some(all_mail) = plan.folders.iter().find(|it| it.is_all_mail)
+            && let Some(link) = known.get_mut(&all_mail.source)
+        {
+            link.marks = None;
+        }
+        known
     }
 
     /// Returns the local folders, without those of the retained mail.
@@ -310,25 +322,6 @@ pub(crate) fn marks(status: MailboxStatus) -> Option<Marks> {
         uid_next: status.uid_next?,
         modseq: status.highest_modseq.filter(|modseq| modseq.0 > 0),
     })
-}
-
-/// True if neither side has changed since a complete pass. Without CONDSTORE, STATUS does not show
-/// changed flags (RFC 7162 §3.1.7).
-fn is_unchanged(
-    planned: &PlannedFolder,
-    link: Option<&Link>,
-    folder: Option<&Folder>,
-    status: Option<MailboxStatus>,
-) -> bool {
-    let (Some(link), Some(folder), Some(status)) = (link, folder, status) else {
-        return false;
-    };
-    is_unchanged_here(planned, link, folder)
-        && status.uid_validity == Some(link.validity)
-        && link.marks == marks(status)
-        && link
-            .marks
-            .is_some_and(|marks| marks.modseq.is_some() || marks.messages == 0)
 }
 
 /// True if the local folder is as the last pass left it, and has its special use.

@@ -77,8 +77,8 @@ impl Pass<'_> {
             uid_next: listing.uid_next,
             highest_modseq: listing.modseq.unwrap_or_default(),
         };
-        // Avoid reopening an unchanged folder: that costs a Raft commit, and without CONDSTORE the
-        // final pass visits every folder.
+        // Avoid reopening an unchanged folder: that costs a Raft commit, and verification visits
+        // every folder.
         let current = known.as_ref().filter(|(link, folder)| {
             let last = link
                 .marks
@@ -334,7 +334,7 @@ impl Pass<'_> {
     }
 }
 
-fn is_same_flags(a: &Flags, b: &Flags) -> bool {
+pub(crate) fn is_same_flags(a: &Flags, b: &Flags) -> bool {
     a.system == b.system
         && a.keywords.len() == b.keywords.len()
         && a.keywords

@@ -25,7 +25,7 @@ pub const RESPONSE_BYTES_MAX: u32 = 512 << 20;
 
 /// Maximum number of untagged responses collected per call: ten times the mailboxes of the largest
 /// accounts. FETCH responses are streamed instead.
-const RESPONSES_MAX: usize = 1_000_000;
+pub(super) const RESPONSES_MAX: usize = 1_000_000;
 
 /// Maximum commands in flight. Their responses must fit into the socket's buffers while we write.
 const PIPELINE_DEPTH: usize = 32;
@@ -401,7 +401,7 @@ pub(super) fn unknown_tag() -> ClientError {
     ClientError::Temporary("the server sent a response with an unknown tag".to_owned())
 }
 
-fn too_many_responses() -> ClientError {
+pub(super) fn too_many_responses() -> ClientError {
     ClientError::Temporary(format!(
         "the server sent more than {RESPONSES_MAX} responses to one command"
     ))

@@ -322,3 +322,24 @@ async fn gmail_folder_size_limit_is_a_failure() {
     let report = rig.worker().final_delta().await.unwrap();
     assert!(report.failures[0].reason.contains("folder size limit"));
 }
+
+#[tokio::test]
+async fn last_delta_of_500_folders_without_condstore_takes_few_round_trips() {
+    let server = MockServer::microsoft365().await;
+    let ids: Vec<_> = (0..500)
+        .map(|n| add(&server, &[&format!("F{n}")], n))
+        .collect();
+    let mut rig = rig(&server).await;
+    let mut worker = rig.worker();
+    complete(worker.verify().await);
+    server.account(USER, |account| {
+        account.change(ids[250], |message| {
+            message.flags.insert("\\Seen".to_owned());
+        });
+    });
+    *rig.control.round_trips.lock() = 0;
+    assert_eq!(complete(worker.final_delta().await).flags_changed, 1);
+    // At 100 ms each, they use less than half of the cutover's 20 seconds.
+    let round_trips = *rig.control.round_trips.lock();
+    assert!(round_trips < 100, "{round_trips}");
+}

@@ -24,6 +24,8 @@ pub struct Control {
     interrupted: watch::Sender<bool>,
     /// Everything that was sent to the server.
     pub sent: Mutex<String>,
+    /// Number of reads from the client: at least one for each round trip.
+    pub round_trips: Mutex<u32>,
     /// Returns the replacement for a response line.
     pub edit: Mutex<Option<Edit>>,
     /// Read-locked by every connection to the server.
@@ -89,6 +91,7 @@ async fn relay(mut client: TcpStream, port: u16, control: Arc<Control>) {
                 .sent
                 .lock()
                 .push_str(&String::from_utf8_lossy(&buffer[..count]));
+            *control.round_trips.lock() += 1;
             // The command is lost, or its reply.
             if control.step()
                 || to_server.write_all(&buffer[..count]).await.is_err()
