@@ -57,8 +57,14 @@ impl Pass<'_> {
         }
         let here: u64 = counts.into_values().sum();
         let lost = here.saturating_sub(there);
+        let was_copied = |inbox: &Folder| {
+            let mut links = self.checkpoint.links.iter();
+            links.any(|link| link.mailbox == Some(inbox.id) && link.marks.is_some())
+        };
         // A home directory that was created anew may already have received mail.
-        let sign = if replaced_inbox.is_some_and(|inbox| inbox.messages > 0 || lost > 0) {
+        let sign = if replaced_inbox
+            .is_some_and(|inbox| inbox.messages > 0 || lost > 0 && was_copied(inbox))
+        {
             "has a new INBOX, and"
         } else if lost >= LOST_MESSAGES_MIN && 100 * lost > LOST_PERCENT_MAX * here {
             "has only"

@@ -316,7 +316,7 @@ async fn gmail_folder_size_limit_is_a_failure() {
     let gmail = MockServer::gmail().await;
     add(&gmail, &[], 1);
     let mut rig = rig(&gmail).await;
-    *rig.control.edit.lock() = Some(Box::new(|line| {
+    *rig.control.edit.lock() = Some(Box::new(|line: &str| {
         Some(line.replace("MESSAGES 1 ", "MESSAGES 1000 "))
     }));
     let report = rig.worker().final_delta().await.unwrap();

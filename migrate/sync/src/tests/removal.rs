@@ -29,7 +29,8 @@ async fn every_copied_message_is_either_mirrored_or_retained() {
     let (mut worker, mut rng) = (rig.worker(), StdRng::seed_from_u64(1));
     let (mut ids, mut copied) = (Vec::new(), BTreeSet::new());
     for n in 0..30 {
-        let [one, other] = [(); 2].map(|()| ["INBOX", "A", "A/a", "B"][rng.random_range(0..4)]);
+        let [one, other] =
+            [(); 2].map(|()| ["INBOX", "A", "A/a", "B"][rng.random_range(0..4_usize)]);
         ids.push(add(&server, &[one], n));
         let id = ids[rng.random_range(0..ids.len())];
         server.account(USER, |account| match n % 6 {
