@@ -1,6 +1,7 @@
 //! Tests with the in-memory store, against Debian's servers and the mocks of hosted services.
 
 mod bad_input;
+mod dovecot_manual;
 mod exceptions;
 mod interruptions;
 mod providers;

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test")]
 
+mod exceptions;
 mod old_clients;
 mod site;
 mod under_load;
