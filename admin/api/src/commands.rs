@@ -19,13 +19,13 @@ use crate::{
     HistoryRange, HostingReply, HostingRequest, ImportOutcome, ImportedAccount, JournalReply,
     JournalRequest, LifecycleReply, LifecycleRequest, MailboxInfo, MailboxShare, MessageReply,
     MessageRequest, MetricHistory, MigrationAccount, MigrationAction, MigrationInfo,
-    MigrationOutcome, Overview, PasswordInfo, PasswordScope, Permission, QueueAction, QueueCursor,
-    QueueFilter, QueueOverview, QueuePage, QueuedJobName, QueuedMessageInfo, QueuedMessageName,
-    QueuedPreview, QueuedSubject, QuotaReply, QuotaRequest, ReportReply, ReportRequest,
-    RestoreReply, RestoreStep, RuleReply, RuleRequest, ScriptOwner, Secret, SendingReply,
-    SendingRequest, ServerHealth, ServerStatus, SessionDetail, SessionPage, SessionProtocol,
-    SessionsEnded, ShardLoad, ShardVerification, ShareGrantee, SieveScriptInfo, SsoBindingInfo,
-    Target, TraceReply, TraceRequest, UnreachedNode, UnreachedShard, VacationInfo,
+    MigrationOutcome, NamespaceReply, NamespaceRequest, Overview, PasswordInfo, PasswordScope,
+    Permission, QueueAction, QueueCursor, QueueFilter, QueueOverview, QueuePage, QueuedJobName,
+    QueuedMessageInfo, QueuedMessageName, QueuedPreview, QueuedSubject, QuotaReply, QuotaRequest,
+    ReportReply, ReportRequest, RestoreReply, RestoreStep, RuleReply, RuleRequest, ScriptOwner,
+    Secret, SendingReply, SendingRequest, ServerHealth, ServerStatus, SessionDetail, SessionPage,
+    SessionProtocol, SessionsEnded, ShardLoad, ShardVerification, ShareGrantee, SieveScriptInfo,
+    SsoBindingInfo, Target, TraceReply, TraceRequest, UnreachedNode, UnreachedShard, VacationInfo,
     audit::{describe_quota, describe_rate, some},
     operation::operations,
 };
@@ -1742,6 +1742,8 @@ operations! {
         Trace(TraceRequest),
         /// Manages journals, which send copies of mail to an archive.
         Journal(JournalRequest),
+        /// Manages the mailbox names in IMAP and Sieve.
+        Namespace(NamespaceRequest),
         /// Manages administrators and API tokens.
         Administrator(AdministratorRequest),
         /// Searches and removes messages across accounts.
@@ -1794,6 +1796,10 @@ pub enum AdminReply {
     Hosting { hosting_reply: Box<HostingReply> },
     /// Journals.
     Journal { journal_reply: Box<JournalReply> },
+    /// IMAP namespaces.
+    Namespace {
+        namespace_reply: Box<NamespaceReply>,
+    },
     /// Messages that were found or removed.
     Message { message_reply: Box<MessageReply> },
     /// Access rules, or the senders of an alias.

@@ -38,6 +38,7 @@ mod migrate;
 mod move_progress;
 mod moves;
 mod names;
+mod namespace;
 mod new_address;
 mod offboard;
 mod output;
@@ -136,6 +137,9 @@ pub enum ServerCommand {
     /// Send copies of all mail to an archive
     #[command(subcommand)]
     Journal(journal::Command),
+    /// Set the prefixes and the separator of mailbox names in IMAP and Sieve
+    #[command(subcommand)]
+    Namespace(namespace::Command),
     /// Manage the outbound mail queue, and holds on mail
     #[command(subcommand)]
     Queue(queue::Command),
@@ -200,6 +204,7 @@ pub fn run(command: ServerCommand, context: &Context) -> Result<(), CliError> {
         ServerCommand::Session(command) => session::run(command, context),
         ServerCommand::Sending(command) => sending::run(command, context),
         ServerCommand::Journal(command) => journal::run(command, context),
+        ServerCommand::Namespace(command) => namespace::run(command, context),
         ServerCommand::Queue(command) => queue::run(command, context),
         ServerCommand::Trace(arguments) => trace::run(arguments, context),
         ServerCommand::Admin(command) => administrator::run(command, context),

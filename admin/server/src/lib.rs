@@ -38,6 +38,7 @@ mod lockout;
 mod message;
 mod migration;
 mod moves;
+mod namespaces;
 mod node_addresses;
 mod node_name;
 mod operator;

@@ -370,6 +370,7 @@ impl RequestHandler {
             }
             AdminRequest::Hosting(request) => Box::pin(self.handle_hosting(request)).await,
             AdminRequest::Journal(request) => Box::pin(self.handle_journal(request)).await,
+            AdminRequest::Namespace(request) => Box::pin(self.handle_namespace(request)).await,
             AdminRequest::Message(request) => Box::pin(self.handle_message(request)).await,
             account @ (AdminRequest::AccountAdd { .. }
             | AdminRequest::AccountShow { .. }

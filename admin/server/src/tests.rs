@@ -17,6 +17,7 @@ mod lifecycle;
 mod listing;
 mod lockout;
 mod messages;
+mod namespaces;
 
 use std::{os::unix::fs::PermissionsExt, sync::Arc, time::Duration};
 

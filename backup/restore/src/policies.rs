@@ -230,6 +230,7 @@ fn describe(kind: PolicyKind, name: &str, subjects: &[&str]) -> String {
         PolicyKind::JOURNAL => "journal",
         PolicyKind::REPORT_MAILBOX => "report mailbox",
         PolicyKind::LDAP_LINK => "LDAP link",
+        PolicyKind::NAMESPACES => "namespace setting",
         PolicyKind::DISPLAY_NAME => "display name",
         PolicyKind::DISABLEMENT => "disabled state",
         PolicyKind::DOMAIN_LIMITS => "limits",

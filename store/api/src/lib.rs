@@ -31,6 +31,7 @@ mod job_batches;
 mod mail_queue;
 mod mailstore;
 pub mod message_scan;
+pub mod namespaces;
 mod operation_fingerprint;
 mod operation_sequence;
 pub mod policies;

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// Minimum feature level for policy records.
 pub const LEVEL_POLICIES: u32 = 13;
 /// Feature level at which all nodes enforce the kinds from [`PolicyKind::DISPLAY_NAME`] to
-/// [`PolicyKind::SITE_POSTMASTER`].
+/// [`PolicyKind::NAMESPACES`].
 pub const LEVEL_ACCESS: u32 = 14;
 /// Maximum length of a record's name: two addresses and a label.
 pub const POLICY_NAME_BYTES_MAX: usize = 1024;
@@ -76,6 +76,8 @@ impl PolicyKind {
     pub const MASTER: PolicyKind = PolicyKind(22);
     /// Domain that receives the mail for root and for the site's postmaster.
     pub const SITE_POSTMASTER: PolicyKind = PolicyKind(23);
+    /// IMAP namespaces, and the owner of the public folders.
+    pub const NAMESPACES: PolicyKind = PolicyKind(24);
 
     /// Name of the setting that changes whenever a record of this kind does. It is unset before
     /// the first record.

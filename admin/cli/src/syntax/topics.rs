@@ -62,6 +62,7 @@ const TOPICS: &[(&str, &[Row])] = &[
                 "migrate, backend",
                 "Move accounts from, or proxy to, other servers",
             ),
+            ("namespace", "Keep another server's folder names"),
         ],
     ),
     (

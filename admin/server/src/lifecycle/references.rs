@@ -224,6 +224,7 @@ impl RequestHandler {
                 PolicyKind::SENDING_LIMITS => "the sending limits",
                 PolicyKind::DKIM_ROTATION => "the DKIM key rotation",
                 PolicyKind::LDAP_LINK => "the LDAP link",
+                PolicyKind::NAMESPACES => "the IMAP namespaces",
                 PolicyKind::DISPLAY_NAME => "the display name",
                 PolicyKind::SSO_SUBJECT => "the single sign-on binding",
                 PolicyKind::ADMIN_ROLE => "the administrator role",
@@ -235,6 +236,7 @@ impl RequestHandler {
         Ok(match key.kind {
             PolicyKind::ADMIN_ROLE => format!("{owner} has an administrator role for {target}"),
             PolicyKind::ADMIN_TOKEN => format!("the token {} has a role for {target}", key.name),
+            PolicyKind::NAMESPACES => format!("{target} holds the public folders of {owner}"),
             PolicyKind::SEND_AS => format!("{target} may send as {owner}"),
             _ if is_acl_group(key) => format!("the shares of {owner} with the group {target}"),
             PolicyKind::ACCOUNT_SHARE => format!("{target} has access to all mailboxes of {owner}"),

@@ -58,7 +58,7 @@ impl Snapshot {
             accounts.insert(record.id, Account::read(site, record).await);
         }
         let mut all_policies = Vec::new();
-        for kind in PolicyKind::RULE.0..=PolicyKind::SITE_POSTMASTER.0 {
+        for kind in PolicyKind::RULE.0..=PolicyKind::NAMESPACES.0 {
             let selection = PolicySelection::Kind(PolicyKind(kind));
             all_policies.extend(policies::records(store, selection).await.unwrap());
         }

@@ -1,0 +1,165 @@
+//! Handlers for namespace requests.
+
+use mailrook_admin_api::{
+    AdminReply, NamespaceInfo, NamespaceReply, NamespaceRequest, ScriptOwner,
+};
+use mailrook_store_api::{
+    meta::{LEVEL_ACCESS, PolicyChange, PolicyKey, PolicyKind, PolicySubject},
+    namespaces::{NamespaceIndex, NamespaceLayout, NamespacePolicy},
+    policies,
+};
+use mailrook_types::MailboxName;
+
+use crate::request_handler::{AdminError, AdminResult, RequestHandler};
+
+impl RequestHandler {
+    pub(super) async fn handle_namespace(&self, request: NamespaceRequest) -> AdminResult {
+        if !self.mailstore.has_feature_level(LEVEL_ACCESS).await? {
+            return Err(AdminError::Refused(format!(
+                "namespaces require feature level {LEVEL_ACCESS}: upgrade every node, then run \
+                 `mailrook cluster upgrade`"
+            )));
+        }
+        let (changed, scope) = match request {
+            NamespaceRequest::Set(setting) => {
+                let layout = parse_layout(&setting).map_err(AdminError::Invalid)?;
+                let scope = self.namespace_scope(setting.scope).await?;
+                let mut key = PolicyKey::of(PolicyKind::NAMESPACES, scope.clone());
+                let mut puts = vec![policies::put(key.clone(), &NamespacePolicy::Layout(layout))];
+                if let Some(owner) = &setting.public_owner {
+                    key.target = Some(PolicySubject::Account(self.known_account(owner).await?.id));
+                    puts.push(policies::put(key, &NamespacePolicy::PublicOwner));
+                }
+                (self.replace_namespaces(&scope, puts).await?, Some(scope))
+            }
+            NamespaceRequest::Remove { scope } => {
+                let scope = self.namespace_scope(scope).await?;
+                (
+                    self.replace_namespaces(&scope, Vec::new()).await?,
+                    Some(scope),
+                )
+            }
+            NamespaceRequest::List => (false, None),
+        };
+        let namespaces = self.list_namespaces(scope).await?;
+        let namespace_reply = Box::new(NamespaceReply {
+            changed,
+            namespaces,
+        });
+        Ok(AdminReply::Namespace { namespace_reply })
+    }
+
+    async fn namespace_scope(&self, scope: ScriptOwner) -> Result<PolicySubject, AdminError> {
+        Ok(match scope {
+            ScriptOwner::Site => PolicySubject::Site,
+            ScriptOwner::Domain(domain) => PolicySubject::Domain(domain),
+            ScriptOwner::Account(user) => {
+                PolicySubject::Account(self.known_account(&user).await?.id)
+            }
+        })
+    }
+
+    /// Applies `changes`, and deletes the scope's other records. Returns true if anything changed.
+    async fn replace_namespaces(
+        &self,
+        scope: &PolicySubject,
+        mut changes: Vec<PolicyChange>,
+    ) -> Result<bool, AdminError> {
+        let directory = &*self.directory;
+        for record in policies::list::<NamespacePolicy>(directory, Some(scope.clone())).await? {
+            if changes.iter().all(|change| change.key != record.key) {
+                changes.push(policies::delete(record.key));
+            }
+        }
+        Ok(!changes.is_empty() && policies::change(directory, changes).await??.contains(&true))
+    }
+
+    async fn list_namespaces(
+        &self,
+        scope: Option<PolicySubject>,
+    ) -> Result<Vec<NamespaceInfo>, AdminError> {
+        let directory = &*self.directory;
+        let index = NamespaceIndex::new(policies::list(directory, scope).await?);
+        let mut settings = Vec::new();
+        for (subject, layout) in &index.layouts {
+            let scope = match subject {
+                PolicySubject::Domain(domain) => ScriptOwner::Domain(domain.clone()),
+                PolicySubject::Account(id) => match directory.account_by_id(*id).await? {
+                    Some(record) => ScriptOwner::Account(record.address),
+                    None => continue,
+                },
+                PolicySubject::Site | PolicySubject::Alias(_) => ScriptOwner::Site,
+            };
+            let public_owner = index.public_owner(directory, subject).await?;
+            settings.push(NamespaceInfo {
+                scope,
+                separator: layout.separator.to_string(),
+                personal: layout.personal.clone(),
+                other_users: Some(layout.other_users_template()),
+                explicit_inbox: layout.explicit_inbox,
+                public: public_owner.as_ref().and(layout.public.clone()),
+                public_owner,
+            });
+        }
+        settings.sort_by_cached_key(|setting| setting.scope.to_string());
+        Ok(settings)
+    }
+}
+
+fn parse_layout(setting: &NamespaceInfo) -> Result<NamespaceLayout, String> {
+    let separator = match setting.separator.as_str() {
+        "/" => '/',
+        "." => '.',
+        other => return Err(format!("the separator must be / or ., not {other:?}")),
+    };
+    if setting.public.is_some() != setting.public_owner.is_some() {
+        return Err("public folders need both a prefix and an account that owns them".to_owned());
+    }
+    let template = match &setting.other_users {
+        // Dovecot's configuration doubles the percent sign.
+        Some(template) => template.replace("%%", "%"),
+        None => format!("Other Users{separator}%u"),
+    };
+    let levels = template.trim_end_matches(separator).rsplit_once(separator);
+    let Some((others, owner @ ("%n" | "%u"))) = levels else {
+        return Err(format!(
+            "the other users' prefix must end with %n or %u, as in Shared{separator}%n{separator}"
+        ));
+    };
+    let public = setting.public.as_deref();
+    let layout = NamespaceLayout {
+        separator,
+        personal: parse_prefix(&setting.personal, separator)?,
+        other_users: parse_prefix(&format!("{others}{separator}"), separator)?,
+        short_owners: owner == "%n",
+        explicit_inbox: setting.explicit_inbox || setting.other_users.is_none(),
+        public: public.map(|it| parse_prefix(it, separator)).transpose()?,
+    };
+    let is_taken = |prefix: &String| *prefix == layout.personal || *prefix == layout.other_users;
+    if layout.personal == layout.other_users || layout.public.as_ref().is_some_and(is_taken) {
+        return Err("each namespace needs a different prefix".to_owned());
+    }
+    Ok(layout)
+}
+
+/// Validates a prefix, and writes a leading INBOX in capitals.
+fn parse_prefix(prefix: &str, separator: char) -> Result<String, String> {
+    if prefix.is_empty() {
+        return Ok(String::new());
+    }
+    let Some(levels) = prefix.strip_suffix(separator) else {
+        return Err(format!(
+            "the prefix {prefix:?} must end with the separator {separator:?}"
+        ));
+    };
+    if let Some(bad) = levels
+        .chars()
+        .find(|c| *c != separator && "*%/".contains(*c))
+    {
+        return Err(format!("the prefix {prefix:?} must not contain {bad:?}"));
+    }
+    match MailboxName::parse(&levels.replace(separator, "/")) {
+        Ok(name) => Ok(format!("{name}/").replace('/', &separator.to_string())),
+        Err(error) => Err(format!("invalid prefix {prefix:?}: {error}")),
+    }
+}

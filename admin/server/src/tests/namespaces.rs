@@ -1,0 +1,46 @@
+//! Administration of IMAP namespaces.
+
+use super::*;
+
+#[tokio::test]
+async fn namespaces_are_validated_and_replaced_as_a_whole() {
+    let server = start();
+    let add = json!({"command": "domain-add", "domain": "a.test", "without_keys": true});
+    server.ask(add).await;
+    (server.ask(json!({"command": "account-add", "address": "ann@a.test"}))).await;
+    let mut set = json!({
+        "command": "namespace", "operation": "set", "scope": "a.test", "separator": ".",
+        "personal": "inbox.", "other_users": "user.%%n.", "public": "", "public_owner": "ann@a.test",
+    });
+    let reply = server.ask(set.clone()).await;
+    let stored = &reply["namespace_reply"]["namespaces"][0];
+    assert_eq!(stored["personal"], "INBOX.");
+    assert_eq!(stored["other_users"], "user.%n.");
+    assert_eq!(stored["public_owner"], "ann@a.test");
+
+    for (field, value, error) in [
+        ("separator", "", "must be / or ."),
+        ("personal", "INBOX", "must end with the separator"),
+        ("personal", "", "different prefix"),
+        ("other_users", "user.", "%n or %u"),
+        ("other_users", "user.%d.%n.", "must not contain"),
+        ("public_owner", "typo@a.test", "typo@a.test"),
+    ] {
+        let mut request = set.clone();
+        request[field] = json!(value);
+        let reply = server.ask(request).await.to_string();
+        assert!(
+            reply.contains(error) && !reply.contains("namespace_reply"),
+            "{reply}"
+        );
+    }
+
+    set["public"] = json!(null);
+    set["public_owner"] = json!(null);
+    let reply = server.ask(set).await;
+    assert_eq!(reply["namespace_reply"]["changed"], true);
+    assert!(reply["namespace_reply"]["namespaces"][0]["public_owner"].is_null());
+    let remove = json!({"command": "namespace", "operation": "remove", "scope": "a.test"});
+    let removed = json!({"changed": true, "namespaces": []});
+    assert_eq!(server.ask(remove).await["namespace_reply"], removed);
+}
