@@ -12,7 +12,7 @@ mod primitive;
 mod status;
 mod structure;
 
-use mailrook_types::{ModSeq, SystemFlags, Uid, UidSet};
+use mailrook_types::{MailboxName, ModSeq, SystemFlags, Uid, UidSet};
 
 pub use self::fetch::FetchResponseWriter;
 #[cfg(test)]
@@ -28,13 +28,44 @@ pub struct ImapResponseWriter<'b> {
     out: &'b mut Vec<u8>,
     /// True if the session enabled IMAP4rev2 or UTF8=ACCEPT, so that strings are sent as UTF-8.
     utf8: bool,
+    separator: char,
+    naming: Option<&'b dyn MailboxNaming>,
+}
+
+/// Translation of the mailbox names in responses.
+pub trait MailboxNaming: std::fmt::Debug + Sync {
+    /// Hierarchy separator that the client sees.
+    fn separator(&self) -> char;
+
+    /// Name that the client sees for a mailbox.
+    fn client_name(&self, name: &str) -> String;
 }
 
 impl<'b> ImapResponseWriter<'b> {
     /// Creates a writer that appends to `out`. Names are in modified UTF-7 and quoted strings in
     /// ASCII, unless `utf8` is set (ENABLE IMAP4rev2, RFC 9051 §6.3.1).
     pub fn new(out: &'b mut Vec<u8>, utf8: bool) -> ImapResponseWriter<'b> {
-        ImapResponseWriter { out, utf8 }
+        ImapResponseWriter {
+            out,
+            utf8,
+            separator: MailboxName::SEPARATOR,
+            naming: None,
+        }
+    }
+
+    /// Translates every mailbox name with `naming`, and uses its separator.
+    #[must_use]
+    pub fn with_naming(mut self, naming: &'b dyn MailboxNaming) -> ImapResponseWriter<'b> {
+        self.separator = naming.separator();
+        self.naming = Some(naming);
+        self
+    }
+
+    /// Keeps the separator, but takes names that are already translated.
+    #[must_use]
+    pub fn verbatim(mut self) -> ImapResponseWriter<'b> {
+        self.naming = None;
+        self
     }
 
     /// Output buffer. The caller may extend or drain it between responses.

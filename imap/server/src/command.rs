@@ -45,11 +45,12 @@ use crate::{
 pub(crate) async fn run(
     session: &mut ImapSession,
     tag: &Tag,
-    command: ImapCommand,
+    mut command: ImapCommand,
 ) -> CommandResult {
     if session.enabled.uid_only && command.uses_sequence_numbers() {
         return Err(uid_required().into());
     }
+    session.translate_command(&mut command)?;
     match command {
         ImapCommand::CompressDeflate if session.profile.hides("COMPRESS=DEFLATE") => {
             Err(hidden_extension().into())

@@ -17,7 +17,7 @@ use mailrook_net::{BlockingPool, ClientConnection, SessionRegistration, TlsAccep
 use mailrook_sasl::ChannelBindings;
 use mailrook_store_api::{
     AccountDirectory, Mailstore, SharedTables, message_scan::SearchMemory, meta::CredentialScope,
-    shard::limits::MAILDROP_RENEWAL_INTERVAL,
+    namespaces::NamespaceCache, shard::limits::MAILDROP_RENEWAL_INTERVAL,
 };
 use mailrook_types::AccountId;
 use parking_lot::Mutex;
@@ -130,6 +130,7 @@ pub struct MailAccessContext {
     pub(crate) maildrops: MaildropCache,
     pub(crate) sort_cache: SortCache,
     pub(crate) thread_cache: ThreadCache,
+    pub(crate) namespaces: NamespaceCache,
     /// Accounts whose maildrop is locked, or being locked, by a POP3 session of this process (RFC
     /// 1939 §4).
     pub(crate) locked_maildrops: Mutex<HashSet<AccountId>>,
@@ -166,6 +167,7 @@ impl MailAccessContext {
             maildrops: MaildropCache::default(),
             sort_cache: SortCache::default(),
             thread_cache: ThreadCache::default(),
+            namespaces: NamespaceCache::default(),
             locked_maildrops: Mutex::default(),
             trainer: OnceLock::new(),
             proxy: OnceLock::new(),

@@ -22,6 +22,7 @@ mod body_cache;
 mod buffered_stream;
 mod changed_pages;
 mod client_info;
+mod client_names;
 mod client_profile;
 mod command;
 mod command_result;

@@ -22,6 +22,7 @@ use crate::{
     account::LoggedInAccount,
     buffered_stream::BufferedStream,
     client_info::ClientInfo,
+    client_names::ClientNames,
     client_profile::ClientProfile,
     command_result::{CommandError, TaggedResponse},
     notify::all_system_flags,
@@ -38,6 +39,8 @@ pub(crate) struct ImapSession {
     pub(crate) account: Option<LoggedInAccount>,
     /// True if all nodes supported ACLs and annotations at login time.
     pub(crate) has_sharing: bool,
+    /// Configured namespaces of the last login.
+    pub(crate) client_names: Option<Box<ClientNames>>,
     /// Selected mailbox. Boxed, because with some clients most sessions never select one.
     pub(crate) selected: Option<Box<SelectedMailbox>>,
     pub(crate) enabled: EnabledExtensions,
@@ -251,6 +254,7 @@ impl ImapSession {
             framer: ImapFramer::new(),
             account: None,
             has_sharing: false,
+            client_names: None,
             selected: None,
             enabled: EnabledExtensions::default(),
             client_info: client,
@@ -261,9 +265,13 @@ impl ImapSession {
         }
     }
 
-    /// Returns a response writer.
+    /// Returns a response writer, which translates internal mailbox names for the client.
     pub(crate) fn writer(&mut self) -> ImapResponseWriter<'_> {
-        ImapResponseWriter::new(self.stream.output(), self.enabled.uses_utf8())
+        let writer = ImapResponseWriter::new(self.stream.output(), self.enabled.uses_utf8());
+        match self.client_names.as_deref() {
+            Some(names) => writer.with_naming(names),
+            None => writer,
+        }
     }
 
     /// Sends an untagged status response.

@@ -56,8 +56,8 @@ impl MailboxTarget {
         }
     }
 
-    /// Mailbox name as the client sees it.
-    pub(crate) fn client_name(&self) -> Result<MailboxName, CommandError> {
+    /// Mailbox name with the owner's prefix, before any translation for the client.
+    pub(crate) fn internal_name(&self) -> Result<MailboxName, CommandError> {
         match &self.guest {
             None => Ok(self.name.clone()),
             Some(guest) => Ok(MailboxName::parse(&format!(

@@ -89,7 +89,7 @@ proptest! {
     fn names_and_values_are_read_as_meant(name in "[^\0]{1,12}", root in "[^\0]{0,12}", value in option::of(any_bytes()), usage: u64) {
         let is_name = |read: &[u8]| utf7::decode(read).as_deref() == Some(&*name);
         let entry = ListResponse { attributes: ListAttributes::HAS_CHILDREN | ListAttributes::NO_SELECT, name: &name, ..ListResponse::default() };
-        for data in [read_data(|writer| writer.list(&entry)), read_data(|writer| writer.lsub(entry.attributes, &name))] {
+        for data in [read_data(|writer| writer.list(&entry)), read_data(|writer| writer.lsub(entry.attributes, &[], &name))] {
             let (Data::List { items, delimiter, mailbox } | Data::Lsub { items, delimiter, mailbox }) = data else { panic!("{data:?}") };
             let names: Vec<String> = items.iter().map(ToString::to_string).collect();
             prop_assert_eq!(names, ["\\Noselect", "\\HasChildren"]);

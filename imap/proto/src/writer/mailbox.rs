@@ -1,6 +1,6 @@
 //! LIST, STATUS, NAMESPACE, QUOTA and ACL (RFC 9051 §7.3, RFC 9208 §4, RFC 4314 §3.6 to §3.8).
 
-use mailrook_types::{MailboxName, Rights, SpecialUse};
+use mailrook_types::{Rights, SpecialUse};
 
 use super::{
     ImapResponseWriter,
@@ -18,9 +18,10 @@ impl ImapResponseWriter<'_> {
     }
 
     /// `* LSUB (…) "/" name` (RFC 3501 §7.2.3), without extended data.
-    pub fn lsub(&mut self, attributes: ListAttributes, name: &str) {
+    pub fn lsub(&mut self, attributes: ListAttributes, special_uses: &[SpecialUse], name: &str) {
         let entry = ListResponse {
             attributes,
+            special_uses,
             name,
             ..ListResponse::default()
         };
@@ -57,7 +58,7 @@ impl ImapResponseWriter<'_> {
             for prefix in prefixes {
                 self.out.push(b'(');
                 self.quoted_mailbox(prefix);
-                self.out.extend_from_slice(SEPARATOR);
+                self.hierarchy_separator();
                 self.out.push(b')');
             }
             self.out.push(b')');
@@ -181,7 +182,7 @@ impl ImapResponseWriter<'_> {
         self.out.extend_from_slice(start);
         self.list_attributes(entry.attributes, entry.special_uses);
         self.out.push(b')');
-        self.out.extend_from_slice(SEPARATOR);
+        self.hierarchy_separator();
         self.out.push(b' ');
         self.mailbox(entry.name);
         if entry.child_subscribed || entry.old_name.is_some() {
@@ -245,8 +246,19 @@ impl ImapResponseWriter<'_> {
         push_number(self.out, number);
     }
 
+    fn hierarchy_separator(&mut self) {
+        self.out.push(b' ');
+        let mut buffer = [0; 4];
+        let separator = self.separator.encode_utf8(&mut buffer);
+        push_string(self.out, separator.as_bytes(), self.utf8);
+    }
+
     /// Appends a mailbox name as an `astring`.
     fn mailbox(&mut self, name: &str) {
+        // The empty name stands for the server (RFC 5464 §4.2), or for the root of the hierarchy.
+        let naming = self.naming.filter(|_| !name.is_empty());
+        let translated = naming.map(|naming| naming.client_name(name));
+        let name = translated.as_deref().unwrap_or(name);
         // RFC 3501 §5.1.3: only these characters represent themselves.
         let is_plain = |b: u8| matches!(b, b' '..=b'~') && b != b'&';
         if self.utf8 || name.bytes().all(is_plain) {
@@ -263,10 +275,6 @@ impl ImapResponseWriter<'_> {
         push_string(self.out, &encoded(name), false);
     }
 }
-
-/// Hierarchy separator as sent between attributes and name, [`MailboxName::SEPARATOR`].
-const SEPARATOR: &[u8] = b" \"/\"";
-const _: () = assert!(MailboxName::SEPARATOR == '/');
 
 fn encoded(name: &str) -> Vec<u8> {
     let mut wire = Vec::with_capacity(2 * name.len());
@@ -302,7 +310,7 @@ mod tests {
                 old_name: Some("a b"),
                 ..entry("Foo")
             });
-            w.lsub(ListAttributes::NO_SELECT, "nil");
+            w.lsub(ListAttributes::NO_SELECT, &[], "nil");
         });
         let lines = [
             "* LIST () \"/\" INBOX",

@@ -158,7 +158,7 @@ pub(crate) async fn get(session: &mut ImapSession, mailbox: &str) -> CommandResu
         entries.extend(address.map(|address| (address.to_string(), rights)));
     }
     entries.extend(anyone);
-    let shown = target.client_name()?;
+    let shown = target.internal_name()?;
     let entries = entries
         .iter()
         .map(|(name, rights)| (name.as_str(), *rights));
@@ -184,7 +184,7 @@ pub(crate) async fn list_rights(
         // Only the administrator can grant rights to `anyone` and to groups.
         AclIdentifier::Other { always, .. } => (always, Rights::NONE),
     };
-    let shown = target.client_name()?;
+    let shown = target.internal_name()?;
     let mut writer = session.writer();
     writer.list_rights(shown.as_str(), identifier, required, optional);
     Ok(TaggedResponse::ok("LISTRIGHTS completed"))
@@ -197,7 +197,7 @@ pub(crate) async fn my_rights(session: &mut ImapSession, mailbox: &str) -> Comma
     if !rights.has_any(VISIBILITY_RIGHTS) {
         return Err(no_such_mailbox().into());
     }
-    let shown = target.client_name()?;
+    let shown = target.internal_name()?;
     session.writer().my_rights(shown.as_str(), rights);
     Ok(TaggedResponse::ok("MYRIGHTS completed"))
 }

@@ -236,6 +236,7 @@ pub(crate) async fn begin(
     if let Some(replaced) = &append.replaced {
         append.replaced_location = Some(replace::locate_replaced(session, replaced)?);
     }
+    session.translate_name(&mut append.mailbox)?;
     let name = MailboxName::parse(&append.mailbox)?;
     // If the client is waiting for a continuation, an early rejection saves it the upload.
     let client_waits = message.piece.synchronising || message.is_catenated;
@@ -248,7 +249,7 @@ pub(crate) async fn begin(
             target.require_rights(&*store, Rights::INSERT).await?;
             found.ok_or_else(no_such_destination)?;
         }
-        append.mailbox = target.client_name()?.into();
+        append.mailbox = target.internal_name()?.into();
     }
     append.begin(&message)?;
     accept_piece(session, append, message.piece).await

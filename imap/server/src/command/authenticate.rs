@@ -131,6 +131,14 @@ async fn finish_login(session: &mut ImapSession, tag: &Tag, mut step: LoginStep)
             Err(failure) => step = LoginStep::Failed(failure),
         }
     }
+    if let LoginStep::Done(user) = &step {
+        let account = user.account.record.id;
+        // With the wrong names, a client would discard its cached mailboxes.
+        if let Err(error) = Box::pin(session.load_namespaces(account)).await {
+            tracing::warn!(%error, "cannot read the namespaces");
+            step = LoginStep::Failed(LoginFailure::Unavailable);
+        }
+    }
     let directory = Arc::clone(&session.context.directory);
     match auth::confirm_login(step, &session.client_info.registration, &*directory).await {
         LoginStep::Done(user) => {

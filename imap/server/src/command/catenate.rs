@@ -63,12 +63,12 @@ async fn mailbox_of(
     session: &mut ImapSession,
     url: &MessageUrl,
 ) -> Result<Option<(AccountId, MailboxId)>, CommandError> {
-    let (account, id, uid_validity) = match &url.mailbox {
-        Some(name) => {
-            if MailboxName::parse(name).is_err() {
+    let (account, id, uid_validity) = match url.mailbox.clone() {
+        Some(mut name) => {
+            if session.translate_name(&mut name).is_err() || MailboxName::parse(&name).is_err() {
                 return Ok(None);
             }
-            let (target, status) = session.find_target(name).await?;
+            let (target, status) = session.find_target(&name).await?;
             let rights = target.rights(&*session.context.store).await?;
             match status {
                 Some(status) if rights.contains(Rights::READ) => {

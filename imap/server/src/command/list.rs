@@ -1,4 +1,6 @@
 //! LIST and LSUB (RFC 9051 §6.3.9, RFC 3501 §6.3.9, RFC 5258, RFC 5819, RFC 6154, RFC 8440).
+//!
+//! Patterns are matched against *paths*: client names with `/` as the separator.
 
 mod tree;
 
@@ -12,7 +14,10 @@ use mailrook_imap_proto::{
     command::{ListCommand, ListReturnOptions, ListSelectionOptions},
     response::{ListAttributes, ListResponse},
 };
-use mailrook_store_api::shard::{MailboxInfo, MailboxList};
+use mailrook_store_api::{
+    namespaces::NamespaceView,
+    shard::{MailboxInfo, MailboxList},
+};
 use mailrook_types::{AccountId, MailboxName, Rights};
 use tokio::time::timeout;
 
@@ -42,41 +47,34 @@ pub(crate) async fn list(session: &mut ImapSession, list: &ListCommand) -> Comma
         session.require_sharing()?;
     }
     if !list.extended && list.patterns.iter().all(String::is_empty) {
-        // The client requests the hierarchy separator.
+        // The client requests the hierarchy separator, and the root of the reference.
+        let root = (session.namespaces()).and_then(|view| view.prefix_of(&list.reference));
+        let root = root.unwrap_or_default().to_owned();
         let entry = ListResponse {
             attributes: ListAttributes::NO_SELECT,
+            name: &root,
             ..ListResponse::default()
         };
-        session.writer().list(&entry);
+        session.writer().verbatim().list(&entry);
         return Ok(TaggedResponse::ok("LIST completed"));
     }
-    let prefix = common_prefix(&list.reference, &list.patterns);
-    let patterns = patterns(&list.reference, &list.patterns)?;
-    let includes_shared = may_match_shared(&list.reference, &list.patterns);
-    let listed = mailboxes(session, &prefix, includes_shared).await?;
-    let tree = MailboxTree::new(&listed.mailboxes);
+    let (patterns, listed) = read(session, &list.reference, &list.patterns, true).await?;
+    let tree = MailboxTree::new(&listed.mailboxes, &listed.paths);
     let chosen = choose(&tree, &patterns, list.select).await;
     let mut annotations = metadata::ListAnnotations::new(&list.returns.metadata);
     for (index, recursive) in chosen {
         let node = tree.node(index);
         send_list_response(session, node, recursive, list);
-        let (account, rights) = listed.owner_and_rights(node.name);
-        if node.info.is_some() && list.returns.my_rights {
-            session.writer().my_rights(node.name, rights);
-        }
-        let wants_status = !list.returns.status.is_empty() && rights.contains(Rights::READ);
-        if let Some(info) = node.info.filter(|_| wants_status) {
-            // RFC 5819: the status follows each mailbox.
-            status::send_status(
-                session,
-                account,
-                &info.name,
-                &info.status,
-                &list.returns.status,
-            )
-            .await?;
-        }
         if let Some(info) = node.info {
+            let (account, rights) = listed.owner_and_rights(&info.name);
+            if list.returns.my_rights {
+                session.writer().my_rights(info.name.as_str(), rights);
+            }
+            let items = &list.returns.status;
+            if !items.is_empty() && rights.contains(Rights::READ) {
+                // RFC 5819: the status follows each mailbox.
+                status::send_status(session, account, &info.name, &info.status, items).await?;
+            }
             annotations
                 .send_for_mailbox(session, account, rights, info)
                 .await?;
@@ -93,14 +91,12 @@ pub(crate) async fn lsub(
 ) -> CommandResult {
     session.account()?;
     if pattern.is_empty() {
-        session.writer().lsub(ListAttributes::NO_SELECT, "");
+        session.writer().lsub(ListAttributes::NO_SELECT, &[], "");
         return Ok(TaggedResponse::ok("LSUB completed"));
     }
-    let prefix = common_prefix(reference, &[pattern.to_owned()]);
-    let patterns = patterns(reference, &[pattern.to_owned()])?;
     // Subscribed names are listed whether or not the mailboxes exist.
-    let listed = mailboxes(session, &prefix, false).await?;
-    let tree = MailboxTree::new(&listed.mailboxes);
+    let (patterns, listed) = read(session, reference, &[pattern.to_owned()], false).await?;
+    let tree = MailboxTree::new(&listed.mailboxes, &listed.paths);
     let select = ListSelectionOptions {
         subscribed: true,
         recursive_match: true,
@@ -114,10 +110,60 @@ pub(crate) async fn lsub(
             true => ListAttributes::NONE,
             false => ListAttributes::NO_SELECT,
         };
-        session.writer().lsub(attributes, node.name);
+        // Clients that come from Dovecot have seen special uses here (RFC 6154 §2).
+        let uses = node.info.and_then(|info| info.special_use);
+        let uses = uses.filter(|_| node.subscribed && session.namespaces().is_some());
+        let name = swap_separator(session.namespaces(), node.name);
+        session
+            .writer()
+            .verbatim()
+            .lsub(attributes, uses.as_slice(), &name);
         session.stream.flush_if_large().await?;
     }
     Ok(TaggedResponse::ok("LSUB completed"))
+}
+
+/// Compiles the patterns, and reads the mailboxes that they may match.
+async fn read(
+    session: &mut ImapSession,
+    reference: &str,
+    texts: &[String],
+    with_others: bool,
+) -> Result<(Vec<ListPattern>, ListableMailboxes), CommandError> {
+    let view = session.namespaces();
+    let reference = swap_separator(view, reference);
+    let texts: Vec<_> = texts
+        .iter()
+        .map(|text| swap_separator(view, text))
+        .collect();
+    let patterns = patterns(&reference, &texts)?;
+    let may_match =
+        |prefix: &str| may_match_below(&swap_separator(view, prefix), &reference, &texts);
+    let includes_shared = match view {
+        None => may_match(OTHER_USERS),
+        Some(view) => {
+            may_match(&view.layout.other_users) || view.public_prefix().is_some_and(may_match)
+        }
+    };
+    let common = common_prefix(&reference, &texts);
+    let prefix = match view {
+        None => common.as_str(),
+        Some(_) if includes_shared => "",
+        Some(view) => {
+            let personal = view.swap_separator(&view.layout.personal);
+            common.strip_prefix(&personal).unwrap_or_default()
+        }
+    };
+    let mut listed = mailboxes(session, prefix, with_others && includes_shared).await?;
+    if let Some(view) = session.namespaces() {
+        listed.translate(view);
+    }
+    Ok((patterns, listed))
+}
+
+/// Converts a client name to its path, or a path to its client name.
+fn swap_separator(view: Option<&NamespaceView>, text: &str) -> String {
+    view.map_or_else(|| text.to_owned(), |view| view.swap_separator(text))
 }
 
 fn patterns(reference: &str, patterns: &[String]) -> Result<Vec<ListPattern>, TaggedResponse> {
@@ -171,27 +217,39 @@ struct ListableMailboxes {
     own: AccountId,
     /// Owner and the user's rights for each mailbox shared by another user.
     others: BTreeMap<MailboxName, (AccountId, Rights)>,
+    /// Path of each mailbox and subscription; empty if the client uses internal names.
+    paths: BTreeMap<MailboxName, String>,
 }
 
 impl ListableMailboxes {
     /// Owner of a mailbox, and the user's rights to it.
-    fn owner_and_rights(&self, name: &str) -> (AccountId, Rights) {
-        let own = (self.own, Rights::ALL);
-        if self.others.is_empty() {
-            return own;
+    fn owner_and_rights(&self, name: &MailboxName) -> (AccountId, Rights) {
+        let other = self.others.get(name).copied();
+        other.unwrap_or((self.own, Rights::ALL))
+    }
+
+    fn translate(&mut self, view: &NamespaceView) {
+        let list = &mut self.mailboxes;
+        // The namespace replaces the parent of the public folders, unless that would hide mail.
+        if let Some(root) = view.public_root() {
+            (list.mailboxes).retain(|info| info.name.as_str() != root || info.status.messages > 0);
         }
-        let name = MailboxName::parse(name).ok();
-        let other = name.and_then(|name| self.others.get(&name).copied());
-        other.unwrap_or(own)
+        let names = list.mailboxes.iter().map(|info| &info.name);
+        for name in names.chain(&list.subscriptions) {
+            let path = view.swap_separator(&view.to_client(name.as_str()));
+            self.paths.insert(name.clone(), path);
+        }
     }
 }
 
-/// True if a pattern can match other users' mailboxes or the hierarchy level above them.
-fn may_match_shared(reference: &str, patterns: &[String]) -> bool {
+/// True if a pattern can match a path with this prefix, or a hierarchy level above it.
+fn may_match_below(prefix: &str, reference: &str, patterns: &[String]) -> bool {
     patterns.iter().any(|pattern| {
         let whole = format!("{reference}{pattern}");
         let fixed = whole.split(['*', '%']).next().unwrap_or_default();
-        OTHER_USERS.starts_with(fixed) || fixed.starts_with(OTHER_USERS)
+        // The prefix may begin with INBOX, which is case-insensitive.
+        let mut pairs = prefix.bytes().zip(fixed.bytes());
+        pairs.all(|(a, b)| a.eq_ignore_ascii_case(&b))
     })
 }
 
@@ -242,7 +300,7 @@ async fn mailboxes(
         };
         for other in found {
             // Skip names that exceed the length limit once the owner's prefix is added.
-            let Ok(name) = other.target.client_name() else {
+            let Ok(name) = other.target.internal_name() else {
                 continue;
             };
             if !other.rights.contains(Rights::LOOKUP) || known.contains(&name) {
@@ -261,6 +319,7 @@ async fn mailboxes(
         mailboxes,
         own,
         others,
+        paths: BTreeMap::new(),
     })
 }
 
@@ -328,7 +387,11 @@ fn send_list_response(
     } = list.select;
     let mut attributes = ListAttributes::NONE;
     if node.info.is_none() {
-        attributes |= ListAttributes::NON_EXISTENT;
+        // Dovecot sends `\NonExistent` only in an extended LIST.
+        attributes |= match list.extended || session.namespaces().is_none() {
+            true => ListAttributes::NON_EXISTENT,
+            false => ListAttributes::NO_SELECT,
+        };
     }
     // RFC 3348: clients expect the CHILDREN attributes in plain LIST too. RFC 6154 §2 allows the
     // same for special-use attributes.
@@ -343,14 +406,15 @@ fn send_list_response(
     }
     let uses = node.info.and_then(|info| info.special_use);
     let uses = uses.filter(|_| special_use || select_special_use || !list.extended);
+    let name = swap_separator(session.namespaces(), node.name);
     let entry = ListResponse {
         attributes,
         special_uses: uses.as_slice(),
-        name: node.name,
+        name: &name,
         child_subscribed: recursive_match && select_subscribed && selected_below,
         old_name: None,
     };
-    session.writer().list(&entry);
+    session.writer().verbatim().list(&entry);
 }
 
 #[cfg(test)]

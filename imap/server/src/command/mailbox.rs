@@ -149,7 +149,7 @@ pub(crate) async fn subscribe(
         name: session
             .resolve_existing_target(mailbox)
             .await?
-            .client_name()?,
+            .internal_name()?,
         subscribed,
     };
     // Subscriptions belong to the user, even if the mailbox does not.

@@ -164,7 +164,7 @@ impl ListAnnotations {
 struct AnnotationTarget {
     owner: AccountId,
     mailbox: MailboxId,
-    /// Mailbox name as the client sees it; empty for the server.
+    /// Internal name of the mailbox; empty for the server.
     name: String,
     /// True if the mailbox is another user's.
     is_others: bool,
@@ -194,7 +194,7 @@ impl AnnotationTarget {
         Ok(AnnotationTarget {
             owner: target.owner,
             mailbox: status.id,
-            name: target.client_name()?.as_str().to_owned(),
+            name: target.internal_name()?.as_str().to_owned(),
             is_others: target.guest.is_some(),
             rights,
         })

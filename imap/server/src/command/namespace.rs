@@ -1,5 +1,4 @@
-//! NAMESPACE (RFC 9051 §6.3.10): the personal namespace, and the other users' namespace if sharing
-//! is supported.
+//! NAMESPACE (RFC 9051 §6.3.10).
 
 use crate::{
     command_result::{CommandResult, TaggedResponse},
@@ -9,10 +8,17 @@ use crate::{
 
 pub(crate) fn run(session: &mut ImapSession) -> CommandResult {
     session.account()?;
-    let others: &[&str] = match session.has_sharing {
-        true => &[OTHER_USERS],
-        false => &[],
+    let view = session.namespaces().cloned();
+    let (personal, others, public) = match &view {
+        Some(view) => (
+            &*view.layout.personal,
+            &*view.layout.other_users,
+            view.public_prefix(),
+        ),
+        None => ("", OTHER_USERS, None),
     };
-    session.writer().namespace(&[""], others, &[]);
+    let others = session.has_sharing.then_some(others);
+    let mut writer = session.writer();
+    writer.namespace(&[personal], others.as_slice(), public.as_slice());
     Ok(TaggedResponse::ok("NAMESPACE completed"))
 }

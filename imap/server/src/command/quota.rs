@@ -36,7 +36,7 @@ pub(crate) async fn get_root(session: &mut ImapSession, mailbox: &str) -> Comman
     // RFC 9208 §4.1.3
     target.require_rights(&*store, Rights::READ).await?;
     let root = target.guest.as_ref().map_or(ROOT, GuestAccess::quota_root);
-    let shown = target.client_name()?;
+    let shown = target.internal_name()?;
     session.writer().quota_root(shown.as_str(), &[root]);
     send_quota(session, root, target.owner).await?;
     Ok(TaggedResponse::ok("GETQUOTAROOT completed"))

@@ -65,7 +65,7 @@ pub(crate) async fn run(session: &mut ImapSession, select: &SelectCommand) -> Co
     let selected = SelectedMailbox {
         account,
         id: status.id,
-        name: target.client_name()?,
+        name: target.internal_name()?,
         uid_validity: status.uid_validity,
         read_only: select.read_only || !rights.has_any(MODIFYING_RIGHTS),
         rights,

@@ -31,7 +31,7 @@ pub(crate) async fn run(
     send_status(
         session,
         target.owner,
-        &target.client_name()?,
+        &target.internal_name()?,
         &status,
         items,
     )

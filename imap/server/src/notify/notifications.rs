@@ -320,7 +320,8 @@ impl ImapSession {
             true => ListAttributes::NONE,
             false => ListAttributes::NON_EXISTENT,
         };
-        attributes |= match update.has_children {
+        let is_root = update.name.is_inbox() && self.is_personal_root(update.name.as_str());
+        attributes |= match update.has_children || is_root {
             true => ListAttributes::HAS_CHILDREN,
             false => ListAttributes::HAS_NO_CHILDREN,
         };

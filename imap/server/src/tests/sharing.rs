@@ -3,6 +3,7 @@
 
 mod delegation;
 mod moves;
+mod namespaces;
 
 use std::time::Duration;
 

@@ -22,17 +22,22 @@ pub(super) struct MailboxNode<'a> {
 }
 
 impl<'a> MailboxTree<'a> {
-    pub(super) fn new(list: &'a MailboxList) -> MailboxTree<'a> {
+    /// Builds the tree. A name that is in `paths` is placed at that path.
+    pub(super) fn new(
+        list: &'a MailboxList,
+        paths: &'a BTreeMap<MailboxName, String>,
+    ) -> MailboxTree<'a> {
+        let path = |name: &'a MailboxName| paths.get(name).map_or(name.as_str(), String::as_str);
         let mut nodes: BTreeMap<&str, MailboxNode<'_>> = BTreeMap::new();
         for info in &list.mailboxes {
-            node(&mut nodes, info.name.as_str()).info = Some(info);
-            for above in ancestor_names(info.name.as_str()) {
+            node(&mut nodes, path(&info.name)).info = Some(info);
+            for above in ancestor_names(path(&info.name)) {
                 node(&mut nodes, above).has_children = true;
             }
         }
         for name in &list.subscriptions {
-            node(&mut nodes, name.as_str()).subscribed = true;
-            for above in ancestor_names(name.as_str()) {
+            node(&mut nodes, path(name)).subscribed = true;
+            for above in ancestor_names(path(name)) {
                 node(&mut nodes, above);
             }
         }
