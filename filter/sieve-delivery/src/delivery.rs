@@ -16,6 +16,7 @@ use mailrook_net::BlockingPool;
 use mailrook_sieve_store::SieveStore;
 use mailrook_store_api::{
     AccountDirectory, DeliveryRequest, MailboxRecipient, Mailstore, OperationTracker, StoreError,
+    namespaces::NamespaceCache,
     shard::{CommandRefusal, DeliveryOutcome, SieveDeliveryRefusal, TrackingId},
 };
 use mailrook_types::{AccountId, Domain, MailboxName, Timestamp};
@@ -81,6 +82,7 @@ pub struct SieveDelivery {
     pub(crate) dependencies: SieveDependencies,
     pub(crate) metrics: SieveMetrics,
     pub(crate) aliases: mailrook_rules::AliasRestrictions,
+    pub(crate) namespaces: NamespaceCache,
     pub(crate) heavy_accounts: AccountLocks,
     pub(crate) heavy_pool: BlockingPool,
     pub(crate) edited_bytes_max: u64,
@@ -147,6 +149,7 @@ impl SieveDelivery {
             dependencies,
             metrics: SieveMetrics::default(),
             aliases: Default::default(),
+            namespaces: NamespaceCache::default(),
             heavy_accounts: AccountLocks::default(),
             // Half the cores stay free for other mail.
             heavy_pool: BlockingPool::new(cores / 2, HEAVY_QUEUE_MAX),

@@ -176,7 +176,10 @@ impl Attempt<'_> {
             let list = mailstore.mailboxes(self.copy.account).await?;
             *mailboxes = Some(list.map(|list| list.mailboxes).unwrap_or_default());
         }
-        let name = name.map(|name| MailboxName::parse(name).ok());
+        let name = match name {
+            Some(name) => Some(MailboxName::parse(&self.internal_name(name).await?).ok()),
+            None => None,
+        };
         let special_use = attribute.map(|attribute| SpecialUse::parse(attribute));
         let is_own = mailboxes.iter().flatten().any(|mailbox| {
             let is_named = |name: &Option<MailboxName>| name.as_ref() == Some(&mailbox.name);

@@ -14,6 +14,7 @@ mod delivery;
 mod evaluation;
 mod identities;
 mod incoming;
+mod mailbox_names;
 mod message_text;
 mod metrics;
 mod outbound;

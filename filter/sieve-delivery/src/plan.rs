@@ -225,7 +225,11 @@ impl Planner<'_> {
 
     async fn store(&mut self, action: &Action, store: &Store) -> Result<(), StoreError> {
         let mut keeps = store.keep;
-        if let Ok(name) = MailboxName::parse(&store.mailbox)
+        let mailbox = match keeps {
+            true => store.mailbox.clone(),
+            false => self.attempt.internal_name(&store.mailbox).await?,
+        };
+        if let Ok(name) = MailboxName::parse(&mailbox)
             && self.is_shared(&name, store).await?
         {
             if self.file_shared(action, store, name).await? {
@@ -248,7 +252,7 @@ impl Planner<'_> {
         let mut event = Event::Kept;
         if !keeps {
             let asked = &store.mailbox;
-            match MailboxName::parse(asked) {
+            match MailboxName::parse(&mailbox) {
                 Ok(name) if self.knowledge.missing_mailboxes.contains(&name) => {
                     let problem = match store.create {
                         true => "cannot be created",

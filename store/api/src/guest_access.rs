@@ -22,6 +22,10 @@ pub const OTHER_USERS: &str = "Other Users/";
 /// Error text for a new mailbox name for which [`is_reserved_name`] is true.
 pub const RESERVED_NAME_TEXT: &str = "the name \"Other Users\" is reserved for shared mailboxes";
 
+/// Either right lets a user's Sieve script file into a mailbox. Dovecot and Cyrus require `p`
+/// (RFC 4314 §2.1), so migrated ACLs may lack `i`.
+pub const FILING_RIGHTS: Rights = Rights::INSERT.union(Rights::POST);
+
 /// Number of owners whose shared mailboxes are read in parallel. Each owner takes two store calls,
 /// and the client waits for all of them.
 const OWNERS_AT_ONCE: usize = 16;

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use mailrook_sieve::{Action, Store};
 use mailrook_store_api::{
     StoreError,
-    guest_access::{GuestGrants, is_reserved_name, parse_shared_name, permitted_flags},
+    guest_access::{
+        FILING_RIGHTS, GuestGrants, is_reserved_name, parse_shared_name, permitted_flags,
+    },
     meta::AccountRecord,
     shard::{DirectFiling, LocalTarget, MailboxRef},
 };
@@ -28,7 +30,7 @@ pub(crate) struct SharedDestination {
 }
 
 impl Attempt<'_> {
-    /// Looks up a shared mailbox by the name that the recipient sees in IMAP. The inner error says
+    /// Looks up a shared mailbox by its internal name. The inner error says
     /// why a script cannot file into it, and does not reveal whether it exists (RFC 4314 §6).
     pub(crate) async fn shared_destination(
         &self,
@@ -57,7 +59,7 @@ impl Attempt<'_> {
         let named = MailboxRef::Name(mailbox.clone());
         let rights = grants.rights(&*dependencies.mailstore, owner.id, named);
         let rights = rights.await?;
-        if !rights.contains(Rights::INSERT) {
+        if !rights.has_any(FILING_RIGHTS) {
             return denied;
         }
         Ok(Ok(SharedDestination {

@@ -2,6 +2,9 @@
 
 use mailrook_store_api::{
     MailstoreCalls,
+    meta::{PolicyKey, PolicyKind, PolicySubject},
+    namespaces::{NamespaceLayout, NamespacePolicy},
+    policies,
     shard::{
         AccountOperationCall, AclGrantee, DirectFiling, LEVEL_CUSTODY, LocalTarget, MailboxRef,
         NewMailbox, account_operation,
@@ -113,4 +116,40 @@ async fn existing_personal_mailbox_takes_precedence_over_a_shared_one() {
     rig.deliver(&rig.node(), &mail(1)).await;
     assert_eq!(rig.count(A, SHARED).await, 1);
     assert_eq!(rig.queued().await.len(), 0);
+}
+
+#[tokio::test]
+async fn scripts_use_configured_namespaces_and_internal_names() {
+    let rig = Rig::new().await;
+    let layout = NamespacePolicy::Layout(NamespaceLayout {
+        separator: '.',
+        personal: "INBOX.".to_owned(),
+        other_users: "Shared.".to_owned(),
+        short_owners: true,
+        explicit_inbox: false,
+        public: None,
+    });
+    let key = PolicyKey::of(
+        PolicyKind::NAMESPACES,
+        PolicySubject::Account(rig.id(A).await),
+    );
+    let changed = policies::change(&rig.cluster, vec![policies::put(key, &layout)]);
+    changed.await.unwrap().unwrap();
+    rig.share("lp").await;
+    let literal = account_operation::create_mailbox(NewMailbox {
+        name: name("Shared.notes"),
+        special_use: None,
+        subscribed: false,
+    });
+    rig.write(A, literal).await;
+    let script = r#"if mailboxexists ["INBOX.Sent", "Shared.b.Archive"] {
+        fileinto :create "INBOX.Lists.rust"; fileinto :create "Shared.b.Archive";
+        fileinto "Trash"; fileinto "Shared.notes"; }"#;
+    rig.script(A, script).await;
+    rig.deliver(&rig.node(), &mail(1)).await;
+    for mailbox in ["Lists/rust", "Trash", "Shared.notes"] {
+        assert_eq!(rig.count(A, mailbox).await, 1, "{mailbox}");
+    }
+    assert_eq!(rig.count(A, "INBOX").await, 0);
+    assert_eq!(rig.queued_for(B).await.len(), 1);
 }

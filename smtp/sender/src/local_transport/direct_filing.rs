@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use mailrook_store_api::{
     AccountDirectory, DeliveryRequest, MailboxRecipient, PreparedMessage, StoreError,
-    guest_access::GuestGrants,
+    guest_access::{FILING_RIGHTS, GuestGrants},
     meta::{AccountRecord, LocalRecipient},
     shard::{DirectFiling, QueuedEnvelope, QueuedRecipient},
 };
 use mailrook_trace::note_for;
-use mailrook_types::{AccountId, MailboxName, Rights};
+use mailrook_types::{AccountId, MailboxName};
 
 use super::{
     LocalTransport, deduplication_key, final_prefix,
@@ -105,7 +105,7 @@ impl LocalTransport {
         let grants = GuestGrants::read(directory, &guest, owner).await?;
         let shared = grants.mailboxes(&*self.mailstore, owner.id).await?;
         let may_insert = (shared.iter())
-            .any(|mailbox| mailbox.info.name == *name && mailbox.rights.contains(Rights::INSERT));
+            .any(|mailbox| mailbox.info.name == *name && mailbox.rights.has_any(FILING_RIGHTS));
         Ok((!may_insert).then(no_right_to_insert))
     }
 

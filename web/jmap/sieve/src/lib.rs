@@ -28,7 +28,7 @@ use mailrook_jmap::{
 use mailrook_jmap_mail::MailMethods;
 use mailrook_sieve::{CAPABILITIES, NOTIFY_METHODS};
 use mailrook_sieve_store::{Forwarding, SCRIPT_NAME_BYTES_MAX, SieveStore, Vacation};
-use mailrook_store_api::{AccountDirectory, Mailstore, SharedTables};
+use mailrook_store_api::{AccountDirectory, Mailstore, SharedTables, namespaces::NamespaceCache};
 use mailrook_types::AccountId;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
@@ -59,6 +59,7 @@ pub struct SieveServices {
 /// Methods of `SieveScript`, `VacationResponse` and `Forwarding`.
 pub struct SieveMethods {
     services: SieveServices,
+    namespaces: NamespaceCache,
     /// Permits for the CPU work of `SieveScript/apply`.
     evaluations: Arc<Semaphore>,
 }
@@ -68,6 +69,7 @@ impl SieveMethods {
     pub fn new(services: SieveServices) -> SieveMethods {
         SieveMethods {
             services,
+            namespaces: NamespaceCache::default(),
             evaluations: Arc::new(Semaphore::new(apply::EVALUATIONS_MAX)),
         }
     }

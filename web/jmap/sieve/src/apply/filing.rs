@@ -7,6 +7,7 @@ use mailrook_sieve::Store;
 use mailrook_store_api::{
     Mailstore, MailstoreCalls, OperationTracker, StoreError,
     guest_access::is_reserved_name,
+    namespaces::NamespaceView,
     shard::{
         CommandRefusal, EmailLocation, EmailRecord, EmailUpdate, MailboxesUpdate, NewMailbox,
         account_operation,
@@ -29,11 +30,19 @@ const CREATIONS_MAX: usize = 16;
 pub(super) struct Mailboxes {
     names: HashMap<MailboxName, MailboxId>,
     special_uses: Vec<(SpecialUse, MailboxId)>,
+    view: Option<NamespaceView>,
 }
 
 impl Mailboxes {
-    async fn read(store: &dyn Mailstore, account: AccountId) -> Result<Mailboxes, StoreError> {
-        let mut mailboxes = Mailboxes::default();
+    async fn read(
+        store: &dyn Mailstore,
+        account: AccountId,
+        view: Option<NamespaceView>,
+    ) -> Result<Mailboxes, StoreError> {
+        let mut mailboxes = Mailboxes {
+            view,
+            ..Mailboxes::default()
+        };
         for info in store
             .mailboxes(account)
             .await?
@@ -50,7 +59,14 @@ impl Mailboxes {
     }
 
     pub(super) fn by_name(&self, name: &str) -> Option<MailboxId> {
-        self.names.get(&MailboxName::parse(name).ok()?).copied()
+        let find = |name: &str| self.names.get(&MailboxName::parse(name).ok()?).copied();
+        find(name).or_else(|| find(&self.internal_name(name)))
+    }
+
+    /// Translates a name in the user's namespaces.
+    fn internal_name(&self, name: &str) -> String {
+        let internal = (self.view.as_ref()).and_then(|view| view.script_to_internal(name));
+        internal.unwrap_or_else(|| name.to_owned())
     }
 
     pub(super) fn by_use(&self, wanted: SpecialUse) -> Option<MailboxId> {
@@ -85,9 +101,10 @@ impl<'a> Filer<'a> {
         store: &'a dyn Mailstore,
         account: AccountId,
         source: MailboxId,
+        view: Option<NamespaceView>,
     ) -> Result<Filer<'a>, StoreError> {
         let sequence = store.open_operation_sequence().await?;
-        let mailboxes = Mailboxes::read(store, account).await?;
+        let mailboxes = Mailboxes::read(store, account, view).await?;
         Ok(Filer {
             store,
             sequence,
@@ -181,7 +198,7 @@ impl<'a> Filer<'a> {
                 name: store.mailbox.clone(),
             }),
         };
-        let name = match MailboxName::parse(&store.mailbox) {
+        let name = match MailboxName::parse(&self.mailboxes.internal_name(&store.mailbox)) {
             Ok(name) if is_reserved_name(&name) => {
                 let text =
                     format!("only new mail is filed into shared mailboxes such as \"{name}\"");
@@ -202,7 +219,8 @@ impl<'a> Filer<'a> {
             Ok(_) | Err(CommandRefusal::MailboxExists) => {}
             Err(refusal) => return Ok(Err(missing(&format!(" and cannot be created: {refusal}")))),
         }
-        self.mailboxes = Mailboxes::read(self.store, self.account).await?;
+        let view = self.mailboxes.view.clone();
+        self.mailboxes = Mailboxes::read(self.store, self.account, view).await?;
         Ok(self
             .mailboxes
             .by_name(&store.mailbox)

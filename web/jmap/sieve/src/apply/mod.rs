@@ -128,7 +128,9 @@ pub(crate) async fn apply(
     }
     let text = read_text(services, account, &blob, context).await;
     let text = text.map_err(Failure::into_method_error)?;
-    let mut filer = Filer::new(store, account, mailbox)
+    let view = methods.namespaces.view(&*services.directory, account).await;
+    let view = view.map_err(store_error)?;
+    let mut filer = Filer::new(store, account, mailbox, view)
         .await
         .map_err(store_error)?;
     let mut evaluator = Evaluator::new(methods, account, text, filer.mailboxes()).await?;
