@@ -5,13 +5,15 @@ use std::sync::Arc;
 use mailrook_migrate_mailbox::Stores;
 use mailrook_pacing::BytePacer;
 use mailrook_sieve_store::SieveStore;
-use mailrook_store_api::{AccountDirectory, Mailstore, SharedTables};
+use mailrook_store_api::{AccountDirectory, Mailstore, SharedTables, namespaces::NamespaceCache};
 use mailrook_types::AccountId;
 
 use crate::{
     Exceptions, OldServer, ProgressHandle, Survey, SyncError, SyncReport,
     mirror::Depth,
     mirror_folder::GmailIndex,
+    name_survey::{NameSurvey, survey_names},
+    names::LocalUser,
     pass::{Claim, Pass, Purpose},
     providers::MailSearch,
     remote::Remote,
@@ -70,6 +72,7 @@ struct Worker {
     account: AccountId,
     options: SyncOptions,
     remote: Remote,
+    namespaces: NamespaceCache,
 }
 
 impl AccountSync {
@@ -87,6 +90,7 @@ impl AccountSync {
                 account,
                 options,
                 remote,
+                namespaces: NamespaceCache::default(),
             },
             gmail: GmailIndex::default(),
         }
@@ -95,7 +99,14 @@ impl AccountSync {
     /// Lists what would be copied. Writes nothing on either side; the local account need not
     /// exist.
     pub async fn survey(&mut self) -> Result<Survey, SyncError> {
+        self.worker.read_local_user().await?;
         survey(&mut self.worker.remote).await
+    }
+
+    /// Lists what would change in the user's folder names, rights and filing. Writes nothing.
+    pub async fn survey_names(&mut self) -> Result<NameSurvey, SyncError> {
+        self.worker.read_local_user().await?;
+        survey_names(&mut self.worker.remote, &self.worker.stores).await
     }
 
     /// Makes the local account a mirror of the old one, including ACLs, scripts and UIDLs. A later
@@ -172,7 +183,19 @@ enum Pace {
 }
 
 impl Worker {
+    async fn read_local_user(&mut self) -> Result<(), SyncError> {
+        let directory = &*self.stores.directory;
+        let view = self.namespaces.view(directory, self.account).await?;
+        let record = directory.account_by_id(self.account).await?;
+        self.remote.local_user = record.map(|record| LocalUser {
+            address: record.address,
+            view,
+        });
+        Ok(())
+    }
+
     async fn begin(&mut self, purpose: Purpose, pace: Pace) -> Result<Pass<'_>, SyncError> {
+        self.read_local_user().await?;
         let claim = Claim::take(
             &self.stores,
             self.account,

@@ -129,15 +129,14 @@ impl Pass<'_> {
         if identifier.starts_with('-')
             || matches!(identifier, "owner" | "administrators")
             || identifier == self.login
-            || Rights::POST.contains(rights)
+            || rights.is_empty()
+            || (rights == Rights::POST && is_anyone(identifier))
         {
             return Ok(Ok(None));
         }
-        let grantee = if matches!(identifier, "anyone" | "authenticated") {
+        let grantee = if is_anyone(identifier) {
             Grantee::Anyone
-        } else if identifier.starts_with(['$', '!', '#'])
-            || identifier.starts_with("group") && identifier.contains([':', '='])
-        {
+        } else if is_group(identifier) {
             return Ok(Err("group entries are not supported"));
         } else {
             match self.address_of(identifier, users).await? {
@@ -257,6 +256,42 @@ impl Pass<'_> {
         acl.retain(|other| other.grantee != entry.grantee);
         acl.push(entry);
     }
+}
+
+/// Describes the entries of an ACL that will have another effect after the migration.
+pub(crate) fn acl_differences(entries: &[AclEntry]) -> Vec<String> {
+    let general = entries.iter().filter(|entry| is_anyone(&entry.identifier));
+    let general = general.fold(Rights::NONE, |all, entry| {
+        all.union(parse_rights(&entry.rights))
+    });
+    let differences = entries.iter().filter_map(|entry| {
+        let identifier = entry.identifier.as_str();
+        let effect = if identifier.starts_with('-') {
+            "will be subtracted from the other entries"
+        } else if is_group(identifier) {
+            "will be left out; share the folder with an alias after the cutover"
+        } else if !is_anyone(identifier)
+            && !parse_rights(&entry.rights)
+                .union(Rights::POST)
+                .contains(general)
+        {
+            // In Dovecot, a user's entry replaces that of `anyone` (RFC 4314 §2 permits either).
+            "will also have the rights of `anyone`"
+        } else {
+            return None;
+        };
+        Some(format!("{identifier} {effect}"))
+    });
+    differences.collect()
+}
+
+fn is_anyone(identifier: &str) -> bool {
+    matches!(identifier, "anyone" | "authenticated")
+}
+
+fn is_group(identifier: &str) -> bool {
+    identifier.starts_with(['$', '!', '#'])
+        || identifier.starts_with("group") && identifier.contains([':', '='])
 }
 
 /// Parses rights, without the site-defined digits and Cyrus' `n` (RFC 4314 §2, RFC 5257 §4.10).

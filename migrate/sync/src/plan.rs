@@ -7,11 +7,13 @@ use mailrook_imap_proto::utf7;
 use mailrook_migrate_mailbox::{
     ForeignFolder, NameEncoding, foreign_name, map_folders, split_name,
 };
+use mailrook_store_api::guest_access::is_reserved_name;
 use mailrook_types::{MailboxName, SpecialUse};
 
 use crate::{
     Exceptions, SyncError, SyncItem, SyncReport,
     exceptions::is_within,
+    names::Naming,
     providers::{check_gmail_settings, folders_without_mail},
     remote::{Remote, imap},
 };
@@ -25,6 +27,7 @@ pub(crate) struct Plan {
     pub forbids_inferiors: bool,
     /// Listed names that are not copied.
     pub skipped: HashSet<Vec<u8>>,
+    pub naming: Naming,
     namespaces: Namespaces,
     /// Gmail labels whose messages are in a folder other than All Mail.
     labels: HashSet<Vec<u8>>,
@@ -47,6 +50,7 @@ impl Plan {
         remote.close().await?;
         let namespaces = imap!(remote, client => client.namespaces())?;
         let mut entries = imap!(remote, client => client.list())?;
+        let naming = Naming::new(remote.local_user.as_ref(), &namespaces, &entries);
         let client = remote.client().await?;
         let is_exchange = client.is_exchange();
         let mut plan = Plan {
@@ -54,6 +58,7 @@ impl Plan {
             is_gmail: client.is_gmail(),
             forbids_inferiors: false,
             skipped: HashSet::new(),
+            naming,
             namespaces,
             labels: HashSet::new(),
         };
@@ -69,7 +74,11 @@ impl Plan {
             let Some(reason) = plan.reason_to_skip(entry, &remote.exceptions) else {
                 return true;
             };
-            report.note(folder_item(&entry.name), format!("skipped: {reason}"));
+            // Another user's folder is copied with that user's account.
+            let shared = plan.naming.shared_name(&readable(&entry.name));
+            if !shared.is_some_and(|name| is_reserved_name(&name)) {
+                report.note(folder_item(&entry.name), format!("skipped: {reason}"));
+            }
             plan.skipped.insert(entry.name.clone());
             false
         });
@@ -145,12 +154,12 @@ impl Plan {
 
     /// Returns the name that a new folder gets on the old server.
     pub fn source_name(&self, name: &MailboxName) -> Vec<u8> {
-        foreign_name(
-            name,
-            self.prefix(),
-            self.delimiter(),
-            NameEncoding::ModifiedUtf7,
-        )
+        let public = self.naming.split_public(name);
+        let (prefix, name) = match &public {
+            Some((prefix, rest)) => (prefix.as_slice(), rest),
+            None => (self.prefix(), name),
+        };
+        foreign_name(name, prefix, self.delimiter(), NameEncoding::ModifiedUtf7)
     }
 
     /// True if `name` is a descendant of `ancestor` on the old server.
@@ -175,8 +184,8 @@ impl Plan {
     }
 
     fn reason_to_skip(&self, entry: &ListEntry, exceptions: &Exceptions) -> Option<&'static str> {
-        if !self.is_personal(&entry.name) {
-            Some("the folder belongs to another user or is public")
+        if !self.is_personal(&entry.name) && self.naming.public_folder(&entry.name).is_none() {
+            Some("the folder is shared or public; see `mailrook namespace set --public`")
         } else if exceptions.is_excluded(&readable(&entry.name), entry.delimiter) {
             Some("the folder is excluded")
         } else if self.is_gmail
@@ -202,7 +211,13 @@ impl Plan {
                     .find_map(|attribute| SpecialUse::parse(attribute)),
             },
         };
-        let foreign: Vec<_> = entries.iter().map(foreign).collect();
+        let foreign: Vec<_> = (entries.iter())
+            .map(|entry| {
+                self.naming
+                    .public_folder(&entry.name)
+                    .unwrap_or_else(|| foreign(entry))
+            })
+            .collect();
         for (entry, mapped) in entries
             .iter()
             .zip(map_folders(&foreign, NameEncoding::ModifiedUtf7))

@@ -8,7 +8,7 @@ use mailrook_imap_client::{
 };
 use mailrook_types::{ModSeq, Uid, UidSet, UidValidity};
 
-use crate::{Exceptions, SyncError, error::Fault, providers::MailSearch};
+use crate::{Exceptions, SyncError, error::Fault, names::LocalUser, providers::MailSearch};
 
 /// Longest throttling pause that an operation waits for. A longer one should not occupy a worker.
 const PAUSE_MAX: Duration = Duration::from_secs(300);
@@ -147,6 +147,8 @@ pub(crate) struct Remote {
     pub mail_search: MailSearch,
     /// ManageSieve connection, kept between passes so that the final delta needs no login.
     pub sieve: Option<SieveClient>,
+    /// Local account, as of the start of the operation.
+    pub local_user: Option<LocalUser>,
     /// Refusal of the POP3 login. Servers delay such a reply by seconds, so the final delta must
     /// not try again.
     pop3_refusal: Option<ClientError>,
@@ -178,6 +180,7 @@ impl Remote {
             exceptions,
             mail_search: MailSearch::default(),
             sieve: None,
+            local_user: None,
             pop3_refusal: None,
             client: None,
             open: None,

@@ -9,6 +9,7 @@ use std::{cmp::Reverse, collections::HashSet};
 
 use mailrook_imap_client::MailboxStatus;
 use mailrook_migrate_mailbox::Folder;
+use mailrook_store_api::namespaces::PUBLIC_FOLDERS;
 use mailrook_types::{MailboxName, SpecialUse};
 
 use crate::{
@@ -37,8 +38,13 @@ impl Pass<'_> {
                 continue;
             }
             self.checkpoint.parked += 1;
+            // Dovecot cannot rename a folder into another namespace.
+            let parent = match plan.naming.public_folder(&source) {
+                Some(_) => format!("{PUBLIC_FOLDERS}/"),
+                None => String::new(),
+            };
             let name = format!(
-                "Mailrook-rollback-{}-{}",
+                "{parent}Mailrook-rollback-{}-{}",
                 self.checkpoint.shard_token, self.checkpoint.parked
             );
             let name =

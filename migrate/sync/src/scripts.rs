@@ -1,5 +1,5 @@
-//! Sync of Sieve scripts in both directions. Folder names in scripts are rewritten to match
-//! renamed folders.
+//! Sync of Sieve scripts in both directions. Folder names in scripts are rewritten where they
+//! would not resolve on the other side.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +16,7 @@ use crate::{
     pass::Pass,
     plan::{Plan, readable},
     remote::Remote,
+    script_references::check_script,
 };
 
 /// Note for a back end whose scripts cannot be copied, because it has no ManageSieve endpoint.
@@ -26,6 +27,38 @@ pub(crate) struct RemoteScripts {
     /// Texts by name, or the reason why one cannot be read.
     pub texts: BTreeMap<String, Result<Vec<u8>, String>>,
     active: Option<String>,
+}
+
+/// Resolver for the folder names in the old server's scripts.
+pub(crate) struct ScriptFolders<'a> {
+    plan: &'a Plan,
+    /// Local names of the listed folders, by their decoded names there.
+    names: BTreeMap<Vec<u8>, MailboxName>,
+}
+
+impl<'a> ScriptFolders<'a> {
+    pub fn new(plan: &'a Plan) -> ScriptFolders<'a> {
+        let mut names = BTreeMap::new();
+        for (source, name) in plan.names() {
+            names.insert(readable(&source).into_bytes(), name);
+        }
+        ScriptFolders { plan, names }
+    }
+
+    /// Returns the internal name of the folder that a script means.
+    pub fn local_name(&self, source: &[u8]) -> MailboxName {
+        (find_folder(&self.names, source).cloned())
+            .or_else(|| self.plan.naming.shared_name(&readable(source)))
+            .unwrap_or_else(|| self.plan.local_name(source, NameEncoding::Utf8))
+    }
+
+    /// Returns the name for the local script; `None` if the present one resolves to the same folder.
+    pub fn rewrite(&self, source: &[u8]) -> Option<Vec<u8>> {
+        let name = self.local_name(source);
+        let resolves = name.as_str().as_bytes() == source
+            || self.plan.naming.script_to_internal(source).as_ref() == Some(&name);
+        (!resolves).then(|| name.as_str().as_bytes().to_vec())
+    }
 }
 
 impl Remote {
@@ -72,18 +105,11 @@ impl Pass<'_> {
         let here = self.stores.sieve.list(account).await?;
         // The shard does not fence scripts, so a deposed worker must stop here.
         self.entry.require_current(&*self.stores.tables).await?;
-        let names = plan
-            .names()
-            .into_iter()
-            .map(|(source, name)| (readable(&source).into_bytes(), name));
-        let names: BTreeMap<_, _> = names.collect();
+        let folders = ScriptFolders::new(plan);
         let mut copied = Vec::new();
         for (name, text) in &there.texts {
-            let rename = |source: &[u8]| {
-                let name = find_folder(&names, source).cloned();
-                let name = name.unwrap_or_else(|| plan.local_name(source, NameEncoding::Utf8));
-                Some(name.as_str().as_bytes().to_vec())
-            };
+            check_script(self.stores, plan, &there, name, &mut self.report).await?;
+            let rename = |source: &[u8]| folders.rewrite(source);
             if text
                 .as_ref()
                 .is_ok_and(|text| str::from_utf8(text).is_err())
@@ -153,8 +179,8 @@ impl Pass<'_> {
             .sieve
             .snapshot(self.account, ScriptSelection::All)
             .await?;
-        if here.sieve.vacation.is_enabled || !here.sieve.forwarding.targets.is_empty() {
-            let reason = "the vacation reply and the forwarding that were set here do not apply on the old server";
+        if here.sieve.vacation.is_enabled {
+            let reason = "the vacation reply that was set here does not apply on the old server";
             self.report.note(SyncItem::Sieve, reason);
         }
         let (before, active) = (self.checkpoint.scripts.clone(), active_name(&here.sieve));
@@ -175,8 +201,17 @@ impl Pass<'_> {
         };
         let links = self.checkpoint.links.clone();
         let rename = |name: &[u8]| {
-            let name = MailboxName::parse(str::from_utf8(name).ok()?).ok()?;
-            let link = links.iter().find(|link| link.name.as_ref() == Some(&name));
+            let link_of =
+                |name: &MailboxName| links.iter().find(|link| link.name.as_ref() == Some(name));
+            let literal = MailboxName::parse(str::from_utf8(name).ok()?).ok()?;
+            let name = match link_of(&literal) {
+                Some(_) => literal,
+                None => plan.naming.script_to_internal(name).unwrap_or(literal),
+            };
+            if let Some(source) = plan.naming.shared_source(&name) {
+                return Some(source.into_bytes());
+            }
+            let link = link_of(&name);
             let source = link.map_or_else(|| plan.source_name(&name), |link| link.source.clone());
             Some(utf7::decode(&source).map_or(source, String::into_bytes))
         };

@@ -9,7 +9,7 @@ use mailrook_types::MailboxName;
 use crate::{
     error::Fault,
     pass::Pass,
-    plan::{Plan, folder_item},
+    plan::{Plan, folder_item, readable},
     remote::imap,
 };
 
@@ -33,6 +33,14 @@ impl Pass<'_> {
                 imap!(self.remote, client => client.unsubscribe(source))?;
             }
         }
+        for source in &plan.skipped {
+            let name = plan.naming.shared_name(&readable(source));
+            if name.is_some_and(|name| list.subscriptions.contains(&name))
+                && !there.contains_key(source)
+            {
+                imap!(self.remote, client => client.subscribe(source))?;
+            }
+        }
         // Dovecot refuses to subscribe to a folder that does not exist.
         for link in self.checkpoint.links.clone() {
             if link
@@ -46,8 +54,7 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Returns the user's subscriptions to personal folders on the old server, with their local
-    /// names.
+    /// Returns the user's subscriptions on the old server, with their local names.
     async fn remote_subscriptions(
         &mut self,
         plan: &Plan,
@@ -61,12 +68,13 @@ impl Pass<'_> {
         let mut subscriptions = BTreeMap::new();
         // RFC 3501 §6.3.9: `\Noselect` marks the unsubscribed parent of a subscribed folder.
         for entry in entries.into_iter().filter(ListEntry::is_selectable) {
-            if !plan.is_personal(&entry.name) {
-                let reason =
-                    "the subscription is not copied: the folder is another user's or public";
-                self.report.note(folder_item(&entry.name), reason);
-            } else if let Some(name) = names.get(&entry.name) {
+            if let Some(name) = names.get(&entry.name) {
                 subscriptions.insert(entry.name, (*name).clone());
+            } else if let Some(name) = plan.naming.shared_name(&readable(&entry.name)) {
+                subscriptions.insert(entry.name, name);
+            } else if !plan.is_personal(&entry.name) {
+                let reason = "the subscription is not copied: no account holds the folder";
+                self.report.note(folder_item(&entry.name), reason);
             } else if !plan.skipped.contains(&entry.name) {
                 let name = plan.local_name(&entry.name, NameEncoding::ModifiedUtf7);
                 subscriptions.insert(entry.name, name);

@@ -9,3 +9,4 @@ mod relay;
 mod removal;
 mod rig;
 mod round_trip;
+mod shared_folders;

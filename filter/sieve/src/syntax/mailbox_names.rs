@@ -32,6 +32,28 @@ pub fn rename_mailboxes(source: &[u8], rename: &dyn Fn(&[u8]) -> Option<Vec<u8>>
     renamed
 }
 
+/// Lists the mailbox of each `fileinto` as it is written, with a flag that is true if the mailbox
+/// must exist. Empty for a script with a syntax error.
+pub fn filing_targets(source: &[u8]) -> Vec<(Vec<u8>, bool)> {
+    let mut targets = Vec::new();
+    find_targets(&parse(source).unwrap_or_default(), &mut targets);
+    targets
+}
+
+fn find_targets(nodes: &[Node], targets: &mut Vec<(Vec<u8>, bool)>) {
+    for node in nodes {
+        if node.name == "fileinto"
+            && let Some((_, Argument::String(name))) = node.arguments.last()
+        {
+            let has_fallback = node.arguments.iter().any(|(_, argument)| {
+                matches!(argument, Argument::Tag(tag) if tag == "create" || tag == "specialuse")
+            });
+            targets.push((name.clone(), !has_fallback));
+        }
+        find_targets(node.block.as_deref().unwrap_or_default(), targets);
+    }
+}
+
 /// Collects the offsets of the strings that name a mailbox.
 fn find_names(nodes: &[Node], starts: &mut Vec<usize>) {
     for node in nodes {

@@ -1,0 +1,144 @@
+//! Shared and public folders, with the subscriptions and scripts that name them.
+
+use std::{fs, os::unix::fs::PermissionsExt};
+
+use mailrook_migrate_mailbox::Grantee;
+use mailrook_sieve_store::ScriptRef;
+use mailrook_store_api::{
+    meta::{PolicyKey, PolicyKind, PolicySubject},
+    namespaces::{NamespaceLayout, NamespacePolicy},
+    policies,
+    shard::AccountOperation,
+};
+use mailrook_tests::old_server::{OldServer as Server, OldServerOptions, Software};
+use mailrook_types::Rights;
+
+use super::rig::*;
+use crate::OldServer;
+
+const ORDERS: &str = "shared/user2@example.test/Orders";
+const LOCAL_ORDERS: &str = "Other Users/user2@example.test/Orders";
+
+async fn local_script(rig: &Rig) -> String {
+    let script = rig
+        .stores
+        .sieve
+        .get(rig.account, ScriptRef::Name("main".to_owned()));
+    String::from_utf8_lossy(&script.await.unwrap().text).into_owned()
+}
+
+/// Configures Dovecot's namespaces, with the rig's account as the owner of the public folders.
+async fn keep_names(rig: &Rig) {
+    let layout = NamespacePolicy::Layout(NamespaceLayout {
+        separator: '/',
+        personal: String::new(),
+        other_users: "shared/".to_owned(),
+        short_owners: false,
+        explicit_inbox: false,
+        public: Some("Public/".to_owned()),
+    });
+    let mut key = PolicyKey::of(PolicyKind::NAMESPACES, PolicySubject::Site);
+    let mut changes = vec![policies::put(key.clone(), &layout)];
+    key.target = Some(PolicySubject::Account(rig.account));
+    changes.push(policies::put(key, &NamespacePolicy::PublicOwner));
+    policies::change(&rig.cluster, changes)
+        .await
+        .unwrap()
+        .unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs --system"]
+async fn scripts_and_subscriptions_follow_a_shared_folder() {
+    let server = Server::dovecot(2).unwrap();
+    let mut owner = Rig::new(&server, 1).await.old_client().await;
+    owner.create(b"Orders", None).await.unwrap();
+    owner.set_acl(b"Orders", USER, "lrp").await.unwrap();
+    let mut rig = Rig::new(&server, 0).await;
+    rig.old_client()
+        .await
+        .subscribe(ORDERS.as_bytes())
+        .await
+        .unwrap();
+    let script = format!(
+        r#"require ["fileinto", "mailbox", "include"]; include :global "site";
+        fileinto "{ORDERS}"; fileinto "Typo"; fileinto :create "New";"#
+    );
+    // Pigeonhole refuses the upload, because it has no global scripts.
+    let scripts = server
+        .maildir(&server.accounts()[0])
+        .with_file_name("sieve");
+    let mut sieve = rig.direct.managesieve().await.unwrap().unwrap();
+    sieve.put("main", b"keep;").await.unwrap();
+    fs::write(scripts.join("main.sieve"), &script).unwrap();
+
+    let survey = rig.worker().survey_names().await.unwrap();
+    assert_eq!(survey.colleagues[0].to_string(), "user2@example.test");
+    let findings = format!("{:?}", survey.findings);
+    assert!(
+        findings.contains("--other-users 'shared/%u/'"),
+        "{findings}"
+    );
+    let notes = format!("{:?}", complete(rig.worker().sync().await).notes);
+    for text in [findings, notes] {
+        assert!(
+            text.contains("Typo") && text.contains("global script"),
+            "{text}"
+        );
+        assert!(!text.contains("Orders") && !text.contains("New"), "{text}");
+    }
+    assert_eq!(
+        local_script(&rig).await,
+        script.replace(ORDERS, LOCAL_ORDERS)
+    );
+    let subscriptions = rig.mail().folders().await.unwrap().subscriptions;
+    assert!(subscriptions.contains(&name(LOCAL_ORDERS)));
+
+    keep_names(&rig).await;
+    complete(rig.worker().sync().await);
+    assert_eq!(local_script(&rig).await, script);
+    let findings = format!("{:?}", rig.worker().survey_names().await.unwrap().findings);
+    assert!(!findings.contains("namespace set"), "{findings}");
+}
+
+#[tokio::test]
+#[ignore = "needs --system"]
+async fn public_folders_move_in_and_back_with_their_owner() {
+    let public = tempfile::tempdir().unwrap();
+    fs::set_permissions(public.path(), fs::Permissions::from_mode(0o777)).unwrap();
+    let acl = format!("user={USER} lrwstipekxa\n");
+    fs::write(public.path().join("dovecot-acl"), acl).unwrap();
+    let mut options = OldServerOptions::new(Software::Dovecot, 1);
+    options.more = format!(
+        "namespace public {{\ntype = public\nseparator = /\nprefix = Public/\n\
+         location = maildir:{}\nsubscriptions = no\n}}\n",
+        public.path().display()
+    );
+    let server = Server::start(options).unwrap();
+    let mut rig = Rig::imap_only(&server, 0).await;
+    let mut client = rig.old_client().await;
+    client.create(b"Public/Trash", None).await.unwrap();
+    client
+        .set_acl(b"Public/Trash", "anyone", "lr")
+        .await
+        .unwrap();
+    append(&mut client, "Public/Trash", [1]).await;
+    keep_names(&rig).await;
+
+    let mut worker = rig.worker();
+    complete(worker.final_delta().await);
+    worker.release().await.unwrap();
+    let folder = rig.folder("Public Folders/Trash").await;
+    assert_eq!((folder.messages, folder.special_use), (1, None));
+    let acl = rig.mail().acl(&folder).await.unwrap();
+    assert_eq!(acl, [(Grantee::Anyone, Rights::parse("lr").unwrap())]);
+
+    let (from, to) = (folder.name, name("Public Folders/News"));
+    rig.execute(AccountOperation::RenameMailbox { from, to })
+        .await
+        .unwrap();
+    rig.append_here("Public Folders/News", 2).await.unwrap();
+    complete(rig.worker().sync_back().await);
+    let status = rig.old_client().await.status(b"Public/News").await.unwrap();
+    assert_eq!(status.messages, Some(2));
+}
