@@ -40,6 +40,9 @@ MIT_IN_NPM = [
     ("pdfjs-dist", "Brotli's JavaScript decoder", "the Brotli Authors"),
 ]
 
+# Licences allowed for one webmail package only. The MPL covers just that package's files, which are used unmodified.
+NPM_EXCEPTIONS = {"ical.js": {"MPL-2.0"}}
+
 TEXT_FILE = re.compile(r"(un)?licen[cs]e|copying|copyright|notice", re.IGNORECASE)
 
 
@@ -154,7 +157,7 @@ def main():
         add(read(path), name)
 
     for name, licence, where, folder in webmail_packages():
-        if not permits(licence, good):
+        if not permits(licence, good | NPM_EXCEPTIONS.get(name.split()[0], set())):
             sys.exit(f"licences.py: {name} is under {licence}, which deny.toml does not allow")
         table.append((name, licence, where))
         for file in sorted(filter(TEXT_FILE.match, os.listdir(folder))):

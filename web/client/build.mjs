@@ -112,7 +112,7 @@ function writeLanguages(folder) {
 async function buildParsers(folder) {
   const { metafile } = await build({
     ...options,
-    entryPoints: { "pdf.worker": source("parsers/pdf.worker.ts"), "unpack.worker": source("parsers/unpack.worker.ts") },
+    entryPoints: ["calendar", "pdf", "unpack"].map((name) => source(`parsers/${name}.worker.ts`)),
     outdir: folder,
     entryNames: "[name]-[hash]",
     loader: { ".wasm": "binary", ".pfb": "binary" },

@@ -4,7 +4,7 @@
  */
 
 /** File names of the workers; the build fills them in. */
-declare const PARSER_FILES: Record<"pdf" | "unpack", string>;
+declare const PARSER_FILES: Record<"calendar" | "pdf" | "unpack", string>;
 
 /** Includes the download of the worker's code. */
 const TIMEOUT_MS = 60_000;

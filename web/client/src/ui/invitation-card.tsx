@@ -4,8 +4,9 @@ import { useEffect } from "preact/hooks";
 import type { BodyPart, Email, Identity } from "../jmap/types.ts";
 import { displayName, isSameAddress } from "../mail/addresses.ts";
 import { localDate } from "../mail/drafts.ts";
-import { type Invitation, invitationReply, type Participation, parseInvitation } from "../mail/invitation.ts";
+import { type CalendarEvent, type Invitation, invitationReply, type Participation } from "../mail/invitation.ts";
 import { Submission } from "../mail/submission.ts";
+import { ParserWorker } from "../parsers/parser-worker.ts";
 import { formatPeriod, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { Icon } from "./icons.tsx";
@@ -51,22 +52,34 @@ function answerEmail(invitation: Invitation, identity: Identity, participation: 
   };
 }
 
+function periodOf({ start, end, isAllDay, unknownZone }: CalendarEvent): string {
+  return start ? formatPeriod(start, end, isAllDay) + (unknownZone ? ` (${unknownZone})` : "") : "";
+}
+
+function Exception({ event }: { event: CalendarEvent }) {
+  const date = event.recurrenceId ? formatPeriod(event.recurrenceId, null, true) : "";
+  const change = [periodOf(event), event.location].filter(Boolean).join(" · ");
+  return <p class="muted">{t(event.isCancelled ? "occurrenceCancelled" : "occurrenceChanged", { date, change })}</p>;
+}
+
 export function InvitationCard({ email, part }: { email: Email; part: BodyPart }) {
   const app = useApp();
   const invitation = useSignal<Invitation | null>(null);
   useEffect(() => {
+    const worker = new ParserWorker("calendar");
     app.shown.connection
       .download(part.blobId ?? "", "invitation.ics", part.type)
-      .then((blob) => blob.text())
-      .then(
-        (text) => {
-          invitation.value = parseInvitation(text);
-        },
-        () => {},
-      );
+      .then(async (file) => {
+        invitation.value = await worker.ask<Invitation | null>(file);
+      })
+      // The file is still listed as an attachment.
+      .catch(() => {})
+      .finally(() => worker.stop());
+    return () => worker.stop();
   }, [part.blobId]);
   if (!invitation.value) return null;
-  const { method, summary, location, start, end, isAllDay, repeats, organizer, attendees } = invitation.value;
+  const { method, summary, location, start, repeats, recurrenceId, exceptions, organizer, attendees } =
+    invitation.value;
   const identities = app.identities.value;
   const identity =
     identities.find((own) => attendees.some((attendee) => isSameAddress(own, attendee))) ?? identities[0];
@@ -94,11 +107,15 @@ export function InvitationCard({ email, part }: { email: Email; part: BodyPart }
       <h2 dir="auto">{summary || t("invitation")}</h2>
       {start && (
         <p>
-          {formatPeriod(start, end, isAllDay)}
+          {periodOf(invitation.value)}
+          {recurrenceId && ` · ${t("occurrence")}`}
           {repeats && ` · ${t("repeats")}`}
         </p>
       )}
       {location && <p dir="auto">{location}</p>}
+      {exceptions.map((event) => (
+        <Exception key={event} event={event} />
+      ))}
       {organizer && <p class="muted">{t("invitedBy", { name: displayName(organizer) })}</p>}
       {method === "CANCEL" && <p class="warning">{t("cancelled")}</p>}
       {method === "REPLY" &&

@@ -4,9 +4,10 @@ import type { Email, EmailAddress, Identity, Mailbox } from "../../src/jmap/type
 import { formatAddress, parseAddresses, parseMailto, shortName } from "../../src/mail/addresses.ts";
 import { matchingAddresses, rankAddresses } from "../../src/mail/contacts.ts";
 import { emptyDraft, forward, isAttachmentForgotten, prefixedSubject, replyTo } from "../../src/mail/drafts.ts";
-import { invitationReply, parseInvitation } from "../../src/mail/invitation.ts";
+import { invitationReply } from "../../src/mail/invitation.ts";
 import { textBlocks, textSpans } from "../../src/mail/plain-text.ts";
 import { parseSearch } from "../../src/mail/search.ts";
+import { parseInvitation } from "../../src/parsers/calendar.ts";
 import { hashOf, routeOf } from "../../src/route.ts";
 import { inventedMail } from "../server/mail.ts";
 
