@@ -65,6 +65,20 @@ const oneFirstFile = {
   },
 };
 
+/** Puts the lazy chunk's styles into its script, so that both arrive together. */
+const lazyStyles = {
+  name: "lazy styles",
+  setup(builder) {
+    builder.onLoad({ filter: /lazy\.css$/ }, async ({ path }) => {
+      const { outputFiles } = await build({ entryPoints: [path], bundle: true, minify: true, write: false });
+      const contents = `const sheet = new CSSStyleSheet();
+        sheet.replaceSync(${JSON.stringify(outputFiles[0].text)});
+        document.adoptedStyleSheets = [sheet];`;
+      return { contents, loader: "js" };
+    });
+  },
+};
+
 const options = {
   bundle: true,
   format: "esm",
@@ -136,7 +150,7 @@ async function buildClient(folder) {
     entryNames: "[name]-[hash]",
     chunkNames: "[name]-[hash]",
     assetNames: "[name]-[hash]",
-    plugins: [frames, oneFirstFile],
+    plugins: [frames, oneFirstFile, lazyStyles],
     loader: { ".svg": "dataurl" },
     splitting: true,
     minify: true,

@@ -1,4 +1,6 @@
 /** Code that the list does not need: reader, composer, settings. One chunk, because each request delays the others. */
+import "../styles/lazy.css";
+
 export { ContactsPage } from "../contacts/entry-points.tsx";
 export { startTransfer } from "../mail/transfer.ts";
 export { keepWebPush } from "../offline/web-push.ts";

@@ -1,6 +1,7 @@
-/** Languages, installation as an app, and `mailto:` links from outside. */
+/** Download size, languages, installation as an app, and `mailto:` links from outside. */
 import assert from "node:assert/strict";
 import { after, afterEach, before, beforeEach, test } from "node:test";
+import { gzipSync } from "node:zlib";
 import type { Browser, Page } from "playwright-core";
 import { launchFullChromium } from "../server/chromium.ts";
 import { WebServer } from "../server/http.ts";
@@ -71,4 +72,14 @@ test("the manifest is valid, and its mailto handler opens a message after the si
   assert.equal(await page.getByRole("textbox", { name: "Subject" }).inputValue(), "50% & more");
   await page.getByRole("button", { name: "Remove a+b@example.org" }).waitFor();
   assert.doesNotMatch(page.url(), /mailto/);
+});
+
+test("the first download is under 70 KB", async () => {
+  await openPage("en-GB");
+  const download = async (path: string) => (await page.request.get(address + path)).text();
+  const html = await download("");
+  const scripts = await Promise.all((html.match(/(?<=type="module" src=")[^"]+/g) ?? []).map(download));
+  assert.ok(scripts.length > 0);
+  const bytes = [html, ...scripts].reduce((sum, text) => sum + gzipSync(text).length, 0);
+  assert.ok(bytes < 70_000, `${bytes} bytes`);
 });
