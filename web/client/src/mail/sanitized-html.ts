@@ -127,6 +127,23 @@ function prepareStyles(body: HTMLElement, remote: RemoteImages): void {
   }
 }
 
+/**
+ * DOMPurify drops an element that has both a comment and text like `<ann@example.org>`, and a style sheet inside
+ * `<!-- -->`. The hook removes comments first, so that the check (`SAFE_FOR_XML`) still applies to what remains.
+ */
+export function createPurifier(view: Window & typeof globalThis = window) {
+  const purifier = DOMPurify(view);
+  purifier.addHook("uponSanitizeElement", (node, { tagName }) => {
+    for (const child of Array.from(node.childNodes)) {
+      if (child.nodeType === Node.COMMENT_NODE) child.remove();
+      else if (tagName === "style" && child.nodeType === Node.TEXT_NODE) {
+        child.nodeValue = (child as Text).data.replace(/<!--|-->/g, " ");
+      }
+    }
+  });
+  return purifier;
+}
+
 export interface SanitizeOptions {
   embedded?: EmbeddedImages;
   /** Window under whose Content Security Policy the HTML is parsed. */
@@ -135,7 +152,7 @@ export interface SanitizeOptions {
 
 export function sanitizeHtml(html: string, options: SanitizeOptions = {}): SanitizedHtml {
   const { embedded = new Map(), view = window } = options;
-  const page = DOMPurify(view).sanitize(html, {
+  const page = createPurifier(view).sanitize(html, {
     USE_PROFILES: { html: true },
     FORBID_TAGS: FORBIDDEN_TAGS,
     FORBID_ATTR: ["autofocus", "tabindex", "accesskey", "contenteditable"],

@@ -1,8 +1,8 @@
 /** HTML on its way into the editor, and out of it. */
-import DOMPurify from "dompurify";
 import { isLogo, newLogoCid, type Picture, type SentText } from "../mail/drafts.ts";
 import { htmlToText, preservesSpace } from "../mail/html-to-text.ts";
-import { removeHidden } from "../mail/sanitized-html.ts";
+import { createPurifier, removeHidden } from "../mail/sanitized-html.ts";
+import { inlinePastedStyles } from "./pasted-styles.ts";
 
 /** The outgoing body: inline images are referenced by Content-ID, and remote images by URL. */
 export function sentText(root: HTMLElement): SentText {
@@ -62,7 +62,7 @@ function prepareImages(root: DocumentFragment): void {
   }
 }
 
-/** Squire finds the colour or size to replace by its class, which the sanitizer removes from a saved draft. */
+/** Squire finds the colour or size to replace by its class, which is removed from a saved draft. */
 function markTextStyles(root: DocumentFragment): void {
   for (const span of root.querySelectorAll("span")) {
     if (span.style.length !== 1) continue;
@@ -72,14 +72,16 @@ function markTextStyles(root: DocumentFragment): void {
 }
 
 export function sanitizeToFragment(html: string): DocumentFragment {
-  const fragment = DOMPurify.sanitize(html, {
+  const fragment = createPurifier().sanitize(html, {
     USE_PROFILES: { html: true },
     FORBID_TAGS: ["style", "form", "input", "button", "select", "textarea"],
-    FORBID_ATTR: ["class", "id", "tabindex"],
+    FORBID_ATTR: ["id", "tabindex"],
     RETURN_DOM_FRAGMENT: true,
   });
   if (fragment) prepareImages(fragment);
   const imported = fragment ? document.importNode(fragment, true) : document.createDocumentFragment();
+  inlinePastedStyles(html, imported);
+  for (const element of imported.querySelectorAll("[class]")) element.removeAttribute("class");
   removeHidden(imported);
   keepBlocks(imported);
   markTextStyles(imported);

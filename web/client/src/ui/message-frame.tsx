@@ -1,6 +1,7 @@
 /** Displays a message's HTML in an iframe whose Content Security Policy blocks all scripts and loads. */
 import { useLayoutEffect, useRef } from "preact/hooks";
 import type { Email } from "../jmap/types.ts";
+import { keepProportions } from "../mail/image-proportions.ts";
 import { hasNeutralColours } from "../mail/neutral-colours.ts";
 import { foldQuotes } from "../mail/quote-folding.ts";
 import { type EmbeddedImages, type SanitizedHtml, sanitizeHtml } from "../mail/sanitized-html.ts";
@@ -72,6 +73,7 @@ export function MessageFrame({ email, html, images, mayFold, onSanitized }: Mess
     const result = sanitizeHtml(html, { embedded: images, view: view ?? window });
     if (mayFold) foldQuotes(result.body, t("showQuote"));
     const body = page.adoptNode(result.body);
+    keepProportions(body);
     body.dir ||= "auto";
     page.documentElement.className = result.hasOwnColours ? "paper" : "plain";
     page.documentElement.dataset.theme = document.documentElement.dataset.theme;

@@ -238,6 +238,47 @@ test("a template that fills the window is shown whole, and its frame keeps its h
   }
 });
 
+test("comments hide neither a paragraph nor a style sheet, and a wide image keeps its proportions", async () => {
+  const sheet = "<style><!-- p.MsoNormal {margin:0} --></style>";
+  const paragraph = '<p class="MsoNormal">Hi, <!-- -->Ann &lt;ann@example.org&gt;<!-- --> asks</p>';
+  const image = `<img style="width:12.5in;height:8.33in" src="data:image/png;base64,${Buffer.from(DOT).toString("base64")}">`;
+  await open("Comments", sheet + paragraph + image);
+  const shown = await page
+    .frameLocator("iframe")
+    .locator("body")
+    .evaluate((body) => ({
+      paragraphs: [...body.querySelectorAll("p")].map((p) => [p.textContent, getComputedStyle(p).marginTop]),
+      ratios: [...body.querySelectorAll("img")].map(({ width, height }) => (width / height).toFixed(1)),
+    }));
+  assert.deepEqual(shown, { paragraphs: [["Hi, Ann <ann@example.org> asks", "0px"]], ratios: ["1.5"] });
+});
+
+test("a table pasted from Excel keeps its borders, fills and bold text", async () => {
+  const html = `<html><head><style><!--.xl65 {font-weight:700; border:1px solid red; background:yellow; position:fixed}
+    td {font-weight:400; border:none; mso-pattern:auto} --></style></head><body><table><!--StartFragment--><tr>
+    <td class=xl65 style="border-left:none">Total</td><td><!-- -->&lt;none&gt;</td></tr><!--EndFragment--></table></body></html>`;
+  await open("Figures", "Hello", "text/plain");
+  await answer("Reply");
+  await page.locator(".editor").evaluate((editor, html) => {
+    const clipboardData = new DataTransfer();
+    clipboardData.setData("text/html", html);
+    editor.dispatchEvent(new ClipboardEvent("paste", { clipboardData, bubbles: true }));
+  }, html);
+  const style = await page
+    .locator(".editor td", { hasText: "Total" })
+    .evaluate(({ style }) => [
+      style.fontWeight,
+      style.backgroundColor,
+      style.borderTop,
+      style.borderLeftStyle,
+      style.position,
+    ]);
+  assert.deepEqual(style, ["700", "yellow", "1px solid red", "none", ""]);
+  const sent = await send();
+  assert.match(sent.html, /yellow.*&lt;none&gt;/s);
+  assert.doesNotMatch(sent.html, /xl65|<style/);
+});
+
 test("a long message is printed whole and alone", async () => {
   const lines = Array.from({ length: 200 }, (_, line) => `Line ${line + 1}`);
   for (const type of ["text/plain", "text/html"]) {
