@@ -1,9 +1,10 @@
 /**
  * Web Push in the service worker. A message says only that there is new mail; sender and subject are read from the
- * server with the browser's session. Browsers expect a notification for each message.
+ * server with the browser's session. Each message must show a notification: WebKit ends the subscription after three
+ * that do not.
  */
 import { Connection } from "../jmap/connection.ts";
-import { SignedOut, sleep } from "../jmap/http.ts";
+import { sleep } from "../jmap/http.ts";
 import type { EmailSummary, GetResponse, Mailbox } from "../jmap/types.ts";
 import { announceEmail, newestUnread } from "./new-mail.ts";
 import { listSubscriptions, readTexts, renew, setSubscriptions } from "./push-subscriptions.ts";
@@ -31,21 +32,27 @@ async function findNewMail(connection: Connection): Promise<EmailSummary | undef
 
 export async function receivePush(worker: ServiceWorkerRegistration, message: PushMessage): Promise<void> {
   const texts = await readTexts();
-  if (!texts) return;
+  if (!texts) {
+    await (await worker.pushManager.getSubscription())?.unsubscribe();
+    return;
+  }
   const connecting = Connection.open(null);
   if (message["@type"] === "PushVerification") {
     const update = { [message.pushSubscriptionId]: { verificationCode: message.verificationCode } };
-    const { updated } = await inTime(connecting.then((connection) => setSubscriptions(connection, { update })));
-    if (updated) await worker.showNotification(texts.turnedOn, { tag: "turned-on", data: "/", silent: true });
+    const verifying = connecting.then((connection) => setSubscriptions(connection, { update }));
+    const response = await inTime(verifying).catch(() => null);
+    const title = response?.updated ? texts.turnedOn : texts.test;
+    await worker.showNotification(title, { tag: "turned-on", data: "/", silent: true });
     return;
   }
   try {
     const email = await inTime(connecting.then(findNewMail));
-    // Without one, the mail has been read on another device meanwhile.
     if (email) await announceEmail(worker, email, texts.newMail);
-  } catch (error) {
+    // The mail has been read on another device meanwhile.
+    else await worker.showNotification(texts.newMail, { tag: "mail", data: "/", silent: true });
+  } catch {
     // The push service can reach a device that cannot reach the server, such as outside a company's network.
-    if (!(error instanceof SignedOut)) await worker.showNotification(texts.newMail, { tag: "mail", data: "/" });
+    await worker.showNotification(texts.newMail, { tag: "mail", data: "/" });
     return;
   }
   const connection = await connecting;

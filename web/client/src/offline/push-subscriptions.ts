@@ -14,6 +14,7 @@ export interface ServerSubscription {
 export interface PushTexts {
   newMail: string;
   turnedOn: string;
+  test: string;
 }
 
 const CACHE = "push";

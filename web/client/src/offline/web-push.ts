@@ -62,7 +62,7 @@ async function turnOff(connection: Connection): Promise<void> {
 }
 
 function updateTexts(): Promise<void> {
-  return storeTexts({ newMail: t("newMail"), turnedOn: t("webPushOn") });
+  return storeTexts({ newMail: t("newMail"), test: t("webPushTest"), turnedOn: t("webPushOn") });
 }
 
 /** True once the worker has returned the code that the server has pushed. */

@@ -372,6 +372,7 @@ export const en = {
   keepsMail: "Keep recent mail in this browser for offline use",
   notifications: "Show notifications for new mail",
   webPush: "Even when no tab is open",
+  webPushTest: "Test notification",
   webPushTesting: "Sending a test notification…",
   webPushFailed:
     "The test notification did not arrive. The browser’s push service may be turned off, or out of the server’s reach.",

@@ -141,6 +141,12 @@ test("the worker verifies and renews the subscription, and announces mail while 
   await push({ "@type": "StateChange", changed: { a1: { InboxDelivery: "2" } } }, "Ben Okafor: Lunch?");
   await until(() => jmap.subscriptions[0]?.expires === null);
 
+  // Mail that was read elsewhere still needs a notification.
+  const call = (name: string, args: Arguments) => jmap.execute(JSON.stringify({ methodCalls: [[name, args, "c"]] }));
+  const unread = call("Email/query", { filter: { notKeyword: "$seen" } }).methodResponses[0]?.[1].ids as string[];
+  call("Email/set", { update: Object.fromEntries(unread.map((id) => [id, { "keywords/$seen": true }])) });
+  await push({ "@type": "StateChange", changed: { a1: { InboxDelivery: "3" } } }, "New mail: ");
+
   // The subscription has ended with its session.
   jmap.subscriptions = [];
   const next = await context.newPage();
