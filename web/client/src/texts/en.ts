@@ -273,6 +273,7 @@ export const en = {
   maximise: "Maximise",
   restoreSize: "Restore size",
   editItem: "Edit {name}",
+  external: "External",
   formatting: "Formatting",
   plainText: "Plain text",
   labels: "Labels",

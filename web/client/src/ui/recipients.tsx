@@ -6,11 +6,21 @@ import type { EmailAddress } from "../jmap/types.ts";
 import { displayName, formatAddress, isAddress, parseAddresses, withoutDuplicates } from "../mail/addresses.ts";
 import { matchingAddresses, type Suggestion } from "../mail/contacts.ts";
 import { t } from "../texts/index.ts";
+import { useApp } from "./context.ts";
 import { takeFocus } from "./focus.ts";
 
 const OFFERS_MAX = 6;
 
 const COLLEAGUE_OFFERS_MAX = 3;
+
+const domainOf = (email: string) => email.slice(email.lastIndexOf("@") + 1).toLowerCase();
+
+/** Index of the offer that Enter and Tab take; -1 for a complete address that only resembles the offers. */
+function defaultOffer(offers: Suggestion[], typed: string): number {
+  const text = typed.trim().toLowerCase();
+  const isComplete = isAddress(text) && /\.[^.]{2,}$/.test(domainOf(text));
+  return isComplete ? offers.findIndex(({ email }) => email.toLowerCase() === text) : 0;
+}
 
 interface RecipientsProps {
   label: string;
@@ -23,7 +33,7 @@ interface RecipientsProps {
 
 export function Recipients({ label, name, addresses, contacts, hasFocus = false, onChange }: RecipientsProps) {
   const typed = useSignal("");
-  const chosen = useSignal(0);
+  const picked = useSignal<number | null>(null);
   const input = useRef<HTMLInputElement>(null);
   // Focus before the first paint: keys typed without focus would trigger shortcuts.
   useLayoutEffect(() => {
@@ -36,10 +46,14 @@ export function Recipients({ label, name, addresses, contacts, hasFocus = false,
   // Colleagues arrive late, and go last so that the chosen offer stays in its place.
   const offers = matchingAddresses(contacts, typed.value, addresses).slice(0, OFFERS_MAX);
   offers.push(...matchingAddresses(colleagues, typed.value, [...addresses, ...offers]).slice(0, COLLEAGUE_OFFERS_MAX));
+  const chosen = picked.value ?? defaultOffer(offers, typed.value);
+  const { connection, identities } = useApp();
+  const ownDomains = [connection.session.username, ...identities.value.map(({ email }) => email)].map(domainOf);
+  const isExternal = ({ email }: EmailAddress) => isAddress(email) && !ownDomains.includes(domainOf(email));
 
   function add(added: EmailAddress[]) {
     typed.value = "";
-    chosen.value = 0;
+    picked.value = null;
     if (added.length > 0) onChange(withoutDuplicates([...addresses, ...added]));
   }
 
@@ -50,13 +64,13 @@ export function Recipients({ label, name, addresses, contacts, hasFocus = false,
   }
 
   function onKeyDown(event: KeyboardEvent) {
-    const offer = offers[chosen.value];
+    const offer = offers[chosen];
     const last = typed.value === "" ? addresses.at(-1) : undefined;
     // Before the address, a comma is part of a name such as "Winter, Anna".
     const ends = typed.value.includes("@") ? ["Enter", ",", ";"] : ["Enter", ";"];
     const steps: Record<string, number> = { ArrowDown: 1, ArrowUp: -1 };
     const step = steps[event.key];
-    if (step && offers.length > 0) chosen.value = (chosen.value + step + offers.length) % offers.length;
+    if (step && offers.length > 0) picked.value = (Math.max(chosen + step, -1) + offers.length) % offers.length;
     else if ((event.key === "Enter" || event.key === "Tab") && offer) add(offer.members ?? [offer]);
     else if (ends.includes(event.key) && typed.value.trim()) add(parseAddresses(typed.value));
     else if (event.key === "Backspace" && last && !isAddress(last.email)) edit(last);
@@ -78,13 +92,15 @@ export function Recipients({ label, name, addresses, contacts, hasFocus = false,
               type="button"
               class="chip-name"
               tabIndex={-1}
-              aria-label={t("editItem", { name: displayName(address) })}
+              aria-label={t("editItem", { name: formatAddress(address) })}
               // Keeps the focus in the field: its blur would move the chips under the pointer.
               onMouseDown={(event) => event.preventDefault()}
               onClick={() => edit(address)}
             >
               <span dir="auto">{displayName(address)}</span>
+              {displayName(address) !== address.email && <span class="chip-address"> {address.email}</span>}
             </button>
+            {isExternal(address) && <small class="chip-external">{t("external")}</small>}
             <button
               type="button"
               aria-label={t("removeItem", { name: displayName(address) })}
@@ -98,17 +114,18 @@ export function Recipients({ label, name, addresses, contacts, hasFocus = false,
           id={`recipients-${name}`}
           ref={input}
           type="text"
+          class={typed.value ? "typing" : ""}
           inputmode="email"
           autocomplete="off"
           role="combobox"
           aria-expanded={offers.length > 0}
           aria-controls={`offers-${name}`}
-          aria-activedescendant={offers.length > 0 ? `offer-${name}-${chosen.value}` : undefined}
+          aria-activedescendant={offers[chosen] ? `offer-${name}-${chosen}` : undefined}
           value={typed.value}
           onKeyDown={onKeyDown}
           onInput={(event) => {
             typed.value = event.currentTarget.value;
-            chosen.value = 0;
+            picked.value = null;
           }}
           onPaste={(event) => {
             const pasted = parseAddresses(event.clipboardData?.getData("text/plain") ?? "");
@@ -128,7 +145,7 @@ export function Recipients({ label, name, addresses, contacts, hasFocus = false,
               id={`offer-${name}-${index}`}
               role="option"
               tabIndex={-1}
-              aria-selected={index === chosen.value}
+              aria-selected={index === chosen}
               // Runs before blur, which would commit the typed text as an address.
               onPointerDown={(event) => {
                 event.preventDefault();

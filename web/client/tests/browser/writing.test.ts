@@ -85,6 +85,18 @@ test("a reply opens below its message, and keeps its text in every size and plac
   assert.match((await sentEmail()).bodyValues.text?.value ?? "", /^Yes\./);
 });
 
+test("a complete address is taken as typed, and chips show addresses and mark outsiders", async () => {
+  await page.keyboard.press("c");
+  for (const keys of [["Tab"], ["ArrowDown", "Tab"]]) {
+    await recipients().fill("ben@example.or");
+    await page.getByRole("option", { name: "ben@example.org" }).waitFor();
+    for (const key of keys) await page.keyboard.press(key);
+  }
+  const parts = await page.locator(".chip :is(span, small)").allInnerTexts();
+  assert.deepEqual(parts, ["ben@example.or", "External", "Ben Okafor", "ben@example.org"]);
+  await expectAccessible(page, ".composer");
+});
+
 test("Send stays in reach of many recipients, and waits for a dropped file", async () => {
   const many = Array.from({ length: 90 }, (_, index) => `colleague.${index}@example.org`);
   await write("Minutes", many.join(" "));
