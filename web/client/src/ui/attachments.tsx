@@ -191,7 +191,7 @@ export function Attachments({ parts, images, showMessage }: AttachmentsProps) {
   return (
     <>
       <ul class="attachments" aria-label={t("attachments")}>
-        {parts.map(item)}
+        {[...parts.filter((part) => !isPicture(part)), ...pictures].map(item)}
       </ul>
       {previewed.value && (
         <PicturePreview

@@ -1,12 +1,11 @@
 /** Actions on the open conversation, whatever is selected in the list. */
 import type { App } from "../app.ts";
 import type { Need } from "../commands.ts";
-import type { Email, EmailAddress, EmailSummary } from "../jmap/types.ts";
+import type { EmailAddress, EmailSummary } from "../jmap/types.ts";
 import { isSameAddress } from "../mail/addresses.ts";
 import { t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
-import { writeFrom } from "./drafts.ts";
-import { Icon, IconButton, type IconName } from "./icons.tsx";
+import { IconButton, type IconButtonProps } from "./icons.tsx";
 import { LabelButton } from "./label-button.tsx";
 import { MoveMenu } from "./move-menu.tsx";
 
@@ -19,39 +18,17 @@ export function canReplyAll(app: App, { from, to, cc }: EmailSummary): boolean {
   return recipients.some((address) => !isOwn(address) && !(sender && isSameAddress(sender, address)));
 }
 
-interface ActionProps {
-  icon: IconName;
-  label: string;
-  shortcut: string;
-  onClick: () => void;
+function Action(props: IconButtonProps) {
+  return <IconButton caption={props.label} {...props} />;
 }
 
-/** A button with a label, which the style sheet hides where there is no room. */
-function Action({ icon, label, shortcut, onClick }: ActionProps) {
-  return (
-    <button
-      type="button"
-      class={`quiet action ${icon}`}
-      aria-label={label}
-      title={`${label} (${shortcut})`}
-      onClick={onClick}
-    >
-      <Icon name={icon} />
-      <span>{label}</span>
-    </button>
-  );
-}
-
-/** `latest` is the message that is answered. */
-export function ConversationToolbar({ emails, latest }: { emails: EmailSummary[]; latest: Email | undefined }) {
+export function ConversationToolbar({ emails }: { emails: EmailSummary[] }) {
   const app = useApp();
   const isMoving = app.moving.value === "conversation";
   const isFlagged = emails.some((email) => email.keywords.$flagged);
   const isTrash = app.mailbox.value?.role === "trash";
   const isJunk = app.mailbox.value?.role === "junk";
   const may = (need: Need) => app.commands.may(need, app.openEmails);
-  const answer = (kind: "reply" | "replyAll" | "forward", shortcut: string) =>
-    latest && <Action icon={kind} label={t(kind)} shortcut={shortcut} onClick={() => writeFrom(app, kind, latest)} />;
   return (
     <div class="toolbar" role="toolbar" aria-label={t("conversationActions")}>
       <IconButton icon="back" label={t("back")} shortcut="u" class="to-list" onClick={() => app.closeConversation()} />
@@ -62,12 +39,13 @@ export function ConversationToolbar({ emails, latest }: { emails: EmailSummary[]
         <Action
           icon="trash"
           label={t(isTrash ? "deleteForever" : "deleteAction")}
+          caption={t("deleteAction")}
           shortcut="#"
           onClick={() => app.delete(app.openEmails)}
         />
       )}
       {may(isJunk ? "inbox" : "junk") && (
-        <IconButton
+        <Action
           icon="junk"
           label={isJunk ? t("notJunk") : t("junkAction")}
           shortcut="!"
@@ -75,19 +53,21 @@ export function ConversationToolbar({ emails, latest }: { emails: EmailSummary[]
         />
       )}
       <span class="menu-anchor">
-        <IconButton
+        <Action
           icon="move"
           label={t(may("mayRemoveItems") ? "moveTo" : "copyTo")}
+          caption={t(may("mayRemoveItems") ? "move" : "copy")}
           shortcut="v"
           onClick={() => (app.moving.value = isMoving ? null : "conversation")}
         />
         {isMoving && <MoveMenu />}
       </span>
-      {may("maySetKeywords") && <LabelButton emails={emails} />}
+      {may("maySetKeywords") && <LabelButton emails={emails} caption={t("labels")} />}
       {may("maySetKeywords") && (
-        <IconButton
+        <Action
           icon="star"
           label={isFlagged ? t("unstar") : t("star")}
+          caption={t("star")}
           shortcut="s"
           isFilled={isFlagged}
           class={isFlagged ? "starred" : ""}
@@ -95,9 +75,10 @@ export function ConversationToolbar({ emails, latest }: { emails: EmailSummary[]
         />
       )}
       {may("maySetSeen") && (
-        <IconButton
+        <Action
           icon="unread"
           label={t("markUnread")}
+          caption={t("unread")}
           shortcut="Shift+U"
           onClick={() => {
             app.markRead(false, app.openEmails);
@@ -105,11 +86,6 @@ export function ConversationToolbar({ emails, latest }: { emails: EmailSummary[]
           }}
         />
       )}
-      <span class="toolbar-answers">
-        {answer("reply", "r")}
-        {latest && canReplyAll(app, latest) && answer("replyAll", "a")}
-        {answer("forward", "f")}
-      </span>
     </div>
   );
 }

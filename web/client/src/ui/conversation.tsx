@@ -119,7 +119,7 @@ export function Conversation({ threadId, emailId }: { threadId: Id; emailId: Id 
     .at(-1);
   return (
     <section class="conversation" ref={top} aria-label={subject}>
-      <ConversationToolbar emails={emails} latest={answered} />
+      <ConversationToolbar emails={emails} />
       {emails.length > 0 && <h1 dir="auto">{subject}</h1>}
       <LabelLinks emails={emails} />
       {emails.map((email) => {

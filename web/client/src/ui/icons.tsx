@@ -68,6 +68,8 @@ export function Icon({ name, isFilled = false }: { name: IconName; isFilled?: bo
 export interface IconButtonProps {
   icon: IconName;
   label: string;
+  /** Visible text: the label, or a part of it. */
+  caption?: string | undefined;
   shortcut?: string;
   isFilled?: boolean;
   isPressed?: boolean;
@@ -76,18 +78,28 @@ export interface IconButtonProps {
   onClick: (event: MouseEvent) => void;
 }
 
-/** Icon-only button. Its label is used by screen readers and as the tooltip. */
-export function IconButton({ icon, label, shortcut, isFilled, isPressed, class: style, ...rest }: IconButtonProps) {
+/** Button with an icon. Its label is used by screen readers and as the tooltip. */
+export function IconButton({
+  icon,
+  label,
+  caption,
+  shortcut,
+  isFilled,
+  isPressed,
+  class: style,
+  ...rest
+}: IconButtonProps) {
   return (
     <button
       type="button"
-      class={`icon-button ${style ?? ""}`}
+      class={`${caption ? "quiet action" : "icon-button"} ${style ?? ""}`}
       aria-label={label}
       aria-pressed={isPressed}
       title={shortcut ? `${label} (${shortcut})` : label}
       {...rest}
     >
       <Icon name={icon} isFilled={isFilled ?? false} />
+      {caption}
     </button>
   );
 }

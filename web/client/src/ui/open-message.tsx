@@ -32,7 +32,9 @@ export function OpenMessage({ email, onFold }: { email: Email; onFold: () => voi
   }, [email.id]);
   const isFixedWidth = useSignal(isAligned);
   const sender = email.from?.[0];
-  const recipients = [...(email.to ?? []), ...(email.cc ?? [])];
+  const recipients = (["to", "cc", "bcc"] as const)
+    .flatMap((field) => (email[field]?.length ? `${t(field)}: ${email[field].map(displayName).join(", ")}` : []))
+    .join(" · ");
   const replyTo = otherReplyTo(email).map((address) => address.email);
   const invitation = calendarPart(email);
   const isReliable = verdict === "passed" && email.from?.length === 1;
@@ -71,7 +73,7 @@ export function OpenMessage({ email, onFold }: { email: Email; onFold: () => voi
             title={t("showDetails")}
             onClick={() => (hasDetails.value = !hasDetails.value)}
           >
-            <span dir="auto">{t("toRecipients", { names: recipients.map(displayName).join(", ") })}</span>
+            <span dir="auto">{(!hasDetails.value && recipients) || t("showDetails")}</span>
             <Icon name={hasDetails.value ? "up" : "down"} />
           </button>
           <Unsubscribe email={email} />

@@ -233,7 +233,7 @@ test("the conversation's toolbar leaves the selected rows alone", async () => {
   await page.locator(".conversation").getByRole("button", { name: "Move to…" }).click();
   assert.equal(await page.locator(".menu").count(), 1);
   await page.getByRole("combobox", { name: "Move to…" }).press("Escape");
-  await page.locator(".action.archive").click();
+  await page.locator(".action", { hasText: "Archive" }).click();
   await notice("Archived");
   await until(() => folder("Archive").totalEmails > archived);
   assert.equal(folder("Archive").totalEmails, archived + 1);

@@ -193,15 +193,15 @@ test("nameless parts are named by subject or type, and pictures in the text part
   ];
   const body = parts.map((part) => `--b\r\nContent-Type: ${part}\r\n`).join("");
   await open(`Subject: Nameless\r\nContent-Type: multipart/related; boundary=b\r\n\r\n${body}--b--\r\n`);
-  const names = ["hidden.png", "Grüße 1 2.eml", "message.eml", "unnamed.pdf", "unnamed.ics", "unnamed.bin"];
+  const names = ["Grüße 1 2.eml", "message.eml", "unnamed.pdf", "unnamed.ics", "unnamed.bin"];
   await eventually(async () => {
-    assert.deepEqual(await page.locator(".message .attachments span[dir]").allTextContents(), names);
+    assert.deepEqual(await page.locator(".message .attachments span[dir]").allTextContents(), [...names, "hidden.png"]);
   });
   await page.locator(".answers").getByText("Forward").click();
   const draft = await saveAs("Forward of nameless parts");
   assert.deepEqual(
     draft.attachments.map(({ name }) => name),
-    ["shown.png", ...names],
+    ["shown.png", "hidden.png", ...names],
   );
   assert.match(String(await download(draft.textBody[0] as BodyPart)), /See \[shown.png\]\r\n$/);
 });

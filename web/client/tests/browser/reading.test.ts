@@ -96,6 +96,18 @@ test("a bounce opens in place, and its HTML stays behind both walls", { skip }, 
   await expectAccessible(page);
 });
 
+test("Cc and the toolbar are labelled, and thumbnails line up below files", { skip }, async () => {
+  const file = (type: string) => `Content-Type: ${type}\nContent-Disposition: attachment\n\nx`;
+  const body = multipart("mixed", ["\nHello", file("image/png"), file("application/zip")]);
+  await open("Layout", `To: Anna <anna@a.example>\nCc: Clara <clara@a.example>\n${body}`);
+  assert.equal(await page.locator(".message-to").innerText(), "To: Anna · Cc: Clara");
+  const captions = await page.locator(".conversation > .toolbar button:visible").allInnerTexts();
+  assert.deepEqual(captions, ["Archive", "Delete", "Junk", "Move", "Labels", "Star", "Unread"]);
+  const zip = await page.locator(".attachments > :not(.picture) > button").boundingBox();
+  const picture = await page.locator(".picture").boundingBox();
+  assert.ok(zip && picture && zip.x === picture.x && zip.width === picture.width && zip.y < picture.y);
+});
+
 test("a digest names all its messages, and nesting ends", { skip }, async () => {
   const posts = Array.from({ length: 20 }, (_, post) => `\nSubject: Post ${post}\n\nText of post ${post}`);
   await open("Digest", multipart("digest", posts));
@@ -120,7 +132,7 @@ test("pictures have thumbnails and a preview; SVG and a damaged winmail.dat are 
   assert.deepEqual([await page.locator(".thumbnail").count(), await page.locator(".thumbnail img").count()], [2, 1]);
   await expectAccessible(page);
   await page.keyboard.press("ArrowRight");
-  await page.getByRole("dialog", { name: "a.png" }).getByText("cannot be shown").waitFor();
+  await page.getByRole("dialog", { name: "a.png" }).getByText("No preview is available").waitFor();
   await page.keyboard.press("Escape");
   await page.locator(".thumbnail:focus").waitFor();
 });

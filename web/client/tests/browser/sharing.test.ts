@@ -206,7 +206,7 @@ test("sharing: a folder that is shared for reading offers only to copy", { skip 
   const labels = await toolbar(bens)
     .getByRole("button")
     .evaluateAll((all) => all.map((one) => one.ariaLabel));
-  assert.deepEqual(labels, ["Copy to…", "Mark as unread", "Reply", "Forward"]);
+  assert.deepEqual(labels, ["Copy to…", "Mark as unread"]);
   await bens.keyboard.press("#");
   await notice(bens, "You cannot do that in this shared folder.");
   await pick(bens, "Copy to…", "Inbox");

@@ -199,7 +199,7 @@ test("a scheduled message that is being permanently deleted becomes a draft, and
     await page.locator(".row a", { hasText: "Twice" }).click();
     // The time for undo does not run out, however slow the machine is.
     await page.clock.setFixedTime(Date.now());
-    await page.locator(".action.trash").click();
+    await page.locator(".action", { hasText: "Delete" }).click();
     await page.getByText("Permanently deleted").waitFor();
     if (isGone) server.jmap.execute(JSON.stringify({ methodCalls: [["Email/set", { destroy: [id] }, "c"]] }));
     await page.getByRole("link", { name: "Sent" }).click();
