@@ -21,9 +21,10 @@ import type { EmailChange } from "./mail/changes.ts";
 import type { Composition } from "./mail/composition.ts";
 import { Filters } from "./mail/filters.ts";
 import { forgetImageSenders } from "./mail/image-senders.ts";
-import { MessageList } from "./mail/message-list.ts";
+import { MergedList } from "./mail/merged-list.ts";
+import { MessageList, type Rows } from "./mail/message-list.ts";
 import type { Rule } from "./mail/rule-script.ts";
-import { parseSearch } from "./mail/search.ts";
+import { parseSearch, STARRED } from "./mail/search.ts";
 import { settings } from "./mail/settings.ts";
 import { SharedAccounts } from "./mail/shared-accounts.ts";
 import { MailStore } from "./mail/store.ts";
@@ -76,6 +77,8 @@ export class App {
   private noticeTimer: ReturnType<typeof setTimeout> | undefined;
   private syncing: Promise<void> | null = null;
   private syncAgain = false;
+  /** The account that was shown before the search. */
+  private searchOrigin: Id | null = null;
 
   private readonly shownStore = computed(() => this.shared.byId(this.route.value.account) ?? this.store);
 
@@ -100,13 +103,37 @@ export class App {
     return JSON.stringify([search, id, settings.value.isByThread, this.unreadOnly.value, after, accountId]);
   });
 
+  /** Stays the same when a result of another account is opened. */
+  private readonly searchKey = computed(() => {
+    const { search } = this.route.value;
+    const shared = this.shared.stores.value;
+    const stores = !search ? [] : search === STARRED ? [this.shown] : [this.store, ...shared];
+    const ready = stores.filter((store) => !store.isShared || store.mailboxes.value.length > 0);
+    const senders = /\bme\b/i.test(search) ? this.identities.value.map(({ email }) => email) : [];
+    const own = new Set([this.connection.session.username, ...senders]);
+    for (const { connection } of shared) own.delete(connection.accountName);
+    return JSON.stringify([search, ready.map(({ connection }) => connection.accountId), [...own]]);
+  });
+
+  /** The search results of each account. */
+  readonly results = computed(() => {
+    const [search, accounts, own]: [string, Id[], string[]] = JSON.parse(this.searchKey.value);
+    return [this.store, ...this.shared.stores.peek()]
+      .filter(({ connection }) => accounts.includes(connection.accountId))
+      .map((store) => {
+        const filter = parseSearch(search, store.mailboxes.peek(), own);
+        return new MessageList(store, { mailboxId: null, filter, isByThread: false, hasSnippets: true });
+      });
+  });
+
+  /** Null unless a search covers several accounts. */
+  readonly merged = computed(() => (this.results.value.length > 1 ? new MergedList(this.results.value) : null));
+
+  /** The rows of the shown account, to which the selection and all commands apply. */
   readonly list = computed<MessageList | null>(() => {
     const [search, mailboxId, isByThread, unreadOnly, after] = JSON.parse(this.listKey.value);
     const store = this.shown;
-    if (search) {
-      const filter = parseSearch(search, store.mailboxes.peek());
-      return new MessageList(store, { mailboxId: null, filter, isByThread: false, hasSnippets: true });
-    }
+    if (search) return this.results.value.find((list) => list.store === store) ?? null;
     if (!mailboxId) return null;
     const filter = { inMailbox: mailboxId, ...(unreadOnly && { notKeyword: "$seen" }), ...(after && { after }) };
     const list = new MessageList(store, { mailboxId, filter, isByThread, hasSnippets: false });
@@ -143,6 +170,18 @@ export class App {
   /** The account whose mail is in the list and the reading pane. */
   get shown(): MailStore {
     return this.shownStore.value;
+  }
+
+  get rows(): Rows | null {
+    return this.merged.value ?? this.list.value;
+  }
+
+  /** Position of the open conversation among the rows, or -1. */
+  get openRow(): number {
+    const { threadId, emailId } = this.route.value;
+    const list = this.list.peek();
+    const id = emailId ?? (threadId && list?.idAt(list.rowOfThread(threadId)));
+    return id && this.rows ? this.rows.rowOf(id, this.shown) : -1;
   }
 
   /** Loads the initial view. Never rejects: the list displays its own errors. */
@@ -232,9 +271,12 @@ export class App {
     location.replace(next?.location ?? "./");
   }
 
-  /** Applies a pushed change to the shared folders in the side bar; null means that changes may have been missed. */
+  /** Applies a pushed change to the accounts that are not shown; null means that changes may have been missed. */
   followShared(change: StateChange | null): void {
     this.shared.refresh(change && Object.keys(change.changed));
+    void this.merged
+      .peek()
+      ?.refresh(({ store }) => store !== this.shown && (!change || store.connection.accountId in change.changed));
     if (!change) this.store.refreshGrants().catch(() => {});
   }
 
@@ -388,18 +430,34 @@ export class App {
     this.commands.markRead(isRead, emails);
   }
 
-  openEmail(email: EmailSummary): void {
+  openEmail(email: EmailSummary, store = this.shown): void {
     const isByThread = this.list.peek()?.query.isByThread;
-    this.go({ view: "mail", threadId: email.threadId, emailId: isByThread ? null : email.id });
+    this.go({ view: "mail", account: store.sharedId, threadId: email.threadId, emailId: isByThread ? null : email.id });
   }
 
-  /** Searches the account that is shown, unless another is named. */
+  /** Makes commands apply to the search results of this account. */
+  showAccount(store: MailStore): void {
+    if (store !== this.shown) this.go({ account: store.sharedId, threadId: null, emailId: null });
+  }
+
+  /** Selects all rows of one account: the shown one, or that of the first row if it has none. */
+  selectAll(): void {
+    if (!this.list.peek()?.total.peek()) this.showAccount(this.rows?.at(0)?.list.store ?? this.shown);
+    this.selection.selectAll();
+  }
+
+  /** Starts a search, or ends it if `text` is empty. */
   search(text: string, account = this.route.peek().account): void {
-    this.scrolledRows.delete(text.trim());
-    // A search ends in the inbox, which may not be shared.
-    const mailbox =
-      (account && !this.mailbox.peek() && this.shown.mailboxes.peek()[0]?.id) || this.route.peek().mailbox;
-    this.go({ view: "mail", account, mailbox, search: text.trim(), threadId: null, emailId: null });
+    const [search, before] = [text.trim(), this.route.peek()];
+    this.scrolledRows.delete(search);
+    if (!before.search || account !== before.account) this.searchOrigin = account;
+    if (search || !before.search) this.go({ view: "mail", account, search, threadId: null, emailId: null });
+    else {
+      const store = this.shared.byId(this.searchOrigin) ?? this.store;
+      // A search ends in the inbox, which may not be shared.
+      const other = store.mailboxByRole("inbox") ? undefined : store.mailboxes.peek()[0];
+      this.openMailbox(other?.id ?? "inbox", store.sharedId);
+    }
   }
 
   closeConversation(): void {
@@ -461,13 +519,9 @@ export class App {
 
   /** Opens the row before or after the open one. */
   openNeighbour(step: 1 | -1): void {
-    const list = this.list.peek();
-    if (!list) return;
-    const { threadId, emailId } = this.route.peek();
-    const row = emailId ? list.rowOf(emailId) : threadId ? list.rowOfThread(threadId) : -1;
-    const id = list.idAt(row < 0 ? 0 : row + step);
-    const email = id && this.shown.email(id);
-    if (email) this.openEmail(email);
+    const { openRow } = this;
+    const row = this.rows?.at(openRow < 0 ? 0 : openRow + step);
+    if (row) this.openEmail(row.email, row.list.store);
   }
 
   /** Opens the composer; a message that was already open is kept as a draft. */

@@ -33,8 +33,7 @@ export class Commands {
   constructor(private readonly app: App) {}
 
   /** False if the owner of a shared account does not allow it. */
-  may(need: Need, emails?: EmailSummary[]): boolean {
-    const { shown } = this.app;
+  may(need: Need, emails?: EmailSummary[], shown = this.app.shown): boolean {
     if (!shown.isShared) return true;
     const targets = emails ?? this.app.targets;
     if (need === "maySetSeen" || need === "maySetKeywords") return shown.may(need, targets);

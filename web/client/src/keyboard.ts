@@ -50,7 +50,7 @@ export const SHORTCUTS: Shortcut[] = [
   { keys: "o", label: "key.open", run: open },
   { keys: "u", label: "key.back", run: (app) => app.closeConversation() },
   { keys: "x", label: "select", run: (app) => app.selectOpen() },
-  { keys: "* a", label: "key.selectAll", run: (app) => app.selection.selectAll() },
+  { keys: "* a", label: "key.selectAll", run: (app) => app.selectAll() },
   { keys: "* n", label: "clearSelection", run: (app) => app.selection.clear() },
   { keys: "e", label: "archiveAction", run: (app) => app.archive() },
   { keys: "#", label: "deleteAction", run: (app) => app.delete() },

@@ -44,7 +44,7 @@ export function followPush(app: App, stop: AbortSignal): void {
     if (!change || change.changed[connection.accountId]?.ContactCard) contactChanges.value += 1;
     app.filters.sync(change && (change.changed[connection.accountId] ?? {})).catch(() => {});
     const states = change ? change.changed[connection.accountId] : await readStates(connection);
-    // A change in another shared account affects only the side bar.
+    // A change in another shared account needs nothing more.
     if (!states && !change?.changed[app.shown.connection.accountId]) return;
     // Already up to date from the response to the client's own change. States repeat between accounts.
     const isCurrent = states?.Email === app.list.peek()?.state && states?.Mailbox === store.mailboxState;

@@ -53,7 +53,9 @@ export function hashOf(route: Route): string {
 /** Shows the route in the address bar. Moving from message to message adds only one history entry. */
 export function showRoute(route: Route): void {
   const before = routeOf(location.hash);
-  const isSameList = before.account === route.account && before.mailbox === route.mailbox;
+  const isSameList = route.search
+    ? before.search === route.search
+    : before.account === route.account && before.mailbox === route.mailbox;
   const isNextMessage = before.threadId !== null && route.threadId !== null && isSameList;
   if (isNextMessage) history.replaceState(null, "", hashOf(route));
   else if (hashOf(route) !== location.hash) history.pushState(null, "", hashOf(route));

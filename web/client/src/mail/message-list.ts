@@ -1,5 +1,5 @@
 /** Window onto a query result, which may have 100,000 rows. Pages are loaded as they scroll into view. */
-import { signal } from "@preact/signals";
+import { type ReadonlySignal, signal } from "@preact/signals";
 import type { EmailSummary, Filter, GetResponse, Id, QueryResponse, SearchSnippet, Thread } from "../jmap/types.ts";
 import { type MailStore, SUMMARY_PROPERTIES } from "./store.ts";
 
@@ -24,7 +24,23 @@ export interface ListQuery {
   hasSnippets: boolean;
 }
 
-export class MessageList {
+/** The rows on the screen: one list, or those of several accounts. */
+export interface Rows {
+  readonly total: ReadonlySignal<number | null>;
+  readonly failure: ReadonlySignal<unknown>;
+  readonly size: number | null;
+  at(row: number): Row | undefined;
+  rowOf(id: Id, store: MailStore): number;
+  show(firstRow: number, lastRow: number): Promise<void>;
+}
+
+/** Ids repeat between accounts, so an id needs its list. */
+export interface Row {
+  list: MessageList;
+  email: EmailSummary;
+}
+
+export class MessageList implements Rows {
   /** Null until the first response. For a search, or a folder that is not counted yet, the rows found so far. */
   readonly total = signal<number | null>(null);
   readonly failure = signal<unknown>(null);
@@ -71,6 +87,11 @@ export class MessageList {
       (!this.query.isByThread || this.store.threadEmails(this.store.email(id)?.threadId ?? "").length > 0);
     const ids = this.ids.slice(first, last + 1).filter(isWhole);
     return first >= 0 && ids.length === last - first + 1 ? ids : null;
+  }
+
+  at(row: number): Row | undefined {
+    const email = this.store.email(this.ids[row] ?? "");
+    return email && { list: this, email };
   }
 
   idAt(row: number): Id | undefined {

@@ -85,6 +85,7 @@ class Query {
   constructor(
     text: string,
     private readonly mailboxes: Mailbox[],
+    private readonly ownAddresses: string[] = [],
   ) {
     this.tokens = [...text.matchAll(TOKEN)];
     this.conditions = this.group(undefined, 0, false);
@@ -105,7 +106,7 @@ class Query {
       const negates = isNegated !== (minus === "-");
       const inner = bracket
         ? this.group(operator, depth + 1, negates)
-        : [this.term(operator, quoted ?? bare ?? "", negates)];
+        : [this.ownTerm(operator, bare) ?? this.term(operator, quoted ?? bare ?? "", negates)];
       if (inner.length === 0) continue;
       const filter: Filter = minus ? { operator: "NOT", conditions: [combine("AND", inner)] } : combine("AND", inner);
       if (isAlternative) all.at(-1)?.push(filter);
@@ -113,6 +114,15 @@ class Query {
       isAlternative = false;
     }
     return all.map((alternatives) => combine("OR", alternatives));
+  }
+
+  /** Expands `from:me` and its siblings; null for any other term. */
+  private ownTerm(operator = "", word = ""): Filter | null {
+    if (!/^(from|to|b?cc):me$/i.test(`${operator}:${word}`) || this.ownAddresses.length === 0) return null;
+    return combine(
+      "OR",
+      this.ownAddresses.map((address) => ({ [operator.toLowerCase()]: address })),
+    );
   }
 
   private term(operator: string | undefined, value: string, isNegated: boolean): Filter {
@@ -166,8 +176,8 @@ class Query {
 }
 
 /** Parses a query into a filter. Junk and Trash are searched only if the query names a folder, or `in:anywhere`. */
-export function parseSearch(text: string, mailboxes: Mailbox[]): Filter {
-  const { conditions, namesMailbox } = new Query(text, mailboxes);
+export function parseSearch(text: string, mailboxes: Mailbox[], ownAddresses: string[] = []): Filter {
+  const { conditions, namesMailbox } = new Query(text, mailboxes, ownAddresses);
   const hidden = mailboxes.filter((mailbox) => mailbox.role === "junk" || mailbox.role === "trash");
   if (!namesMailbox && hidden.length > 0) conditions.push({ inMailboxOtherThan: hidden.map((mailbox) => mailbox.id) });
   return combine("AND", conditions);

@@ -127,6 +127,11 @@ export class MailStore {
   /** Called after the server has applied a change, to reload the view. */
   onChanged: () => Promise<void> = async () => {};
 
+  /** The account as a route names it: null for the user's own. */
+  get sharedId(): Id | null {
+    return this.isShared ? this.connection.accountId : null;
+  }
+
   get loadedEmails(): EmailSummary[] {
     return [...this.emails.values()];
   }

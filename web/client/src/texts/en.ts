@@ -360,6 +360,8 @@ export const en = {
   "search.smaller": "smaller than 100 kB",
   "search.older_than": "older than 30 days",
   searchCombine: "Combine with OR and (brackets). A minus excludes: -word",
+  searchIncomplete: "Results from {names} could not be loaded.",
+  oneAccountOnly: "You can select messages from one account at a time.",
   searchUnknown: "Not understood, and searched as plain text: {terms}",
   // Settings
   settings: "Settings",

@@ -25,7 +25,8 @@ function useTabTitle(text: string): void {
 }
 
 function SelectAll() {
-  const { selection, list } = useApp();
+  const app = useApp();
+  const { selection } = app;
   const { isAll, isEmpty } = selection;
   return (
     <label class="select-all" title={t("key.selectAll")}>
@@ -34,8 +35,8 @@ function SelectAll() {
         aria-label={t("key.selectAll")}
         checked={isAll}
         indeterminate={!isAll && !isEmpty}
-        disabled={!list.value?.total.value}
-        onClick={() => (isAll ? selection.clear() : selection.selectAll())}
+        disabled={!app.rows?.total.value}
+        onClick={() => (isAll ? selection.clear() : app.selectAll())}
       />
     </label>
   );
@@ -93,19 +94,31 @@ function SelectionBar() {
 /** A search is counted only as far as it was scrolled, because a full count makes the server read all mail. */
 function RowCount() {
   const app = useApp();
-  const list = app.list.value;
+  const list = app.rows;
   const total = list?.total.value;
   app.shown.revision.value;
   if (!list || !total) return null;
-  const kind = list.query.isByThread ? "conversations" : "messages";
+  const kind = app.list.value?.query.isByThread ? "conversations" : "messages";
   const count = list.size === null ? `${formatCount(total - 1)}+` : formatCount(total);
   return <p class="row-count">{t(total === 1 ? `count.${kind}.one` : `count.${kind}`, { count })}</p>;
 }
 
 function SearchRemarks({ search }: { search: string }) {
-  const { unknown } = searchRemarks(search, useApp().shown.mailboxes.value);
+  const app = useApp();
+  const merged = app.merged.value;
+  // A folder needs to exist in only one of the accounts.
+  const [first = [], ...others] = app.results.value.map(
+    ({ store }) => searchRemarks(search, store.mailboxes.value).unknown,
+  );
+  const unknown = first.filter((term) => others.every((terms) => terms.includes(term)));
+  const failed =
+    merged?.lists.flatMap(({ failure, store }) => (failure.value ? store.connection.accountName : [])) ?? [];
+  const isPartlySelected =
+    app.selection.isAll && merged?.lists.some(({ store, total }) => store !== app.shown && total.value);
   return (
     <div class="search-remarks" role="status">
+      {failed.length > 0 && <p class="warning">{t("searchIncomplete", { names: failed.join(", ") })}</p>}
+      {isPartlySelected && <p class="muted">{t("oneAccountOnly")}</p>}
       {unknown.length > 0 && <p class="warning">{t("searchUnknown", { terms: unknown.join(", ") })}</p>}
     </div>
   );
@@ -124,7 +137,7 @@ function ListHead({ title }: { title: string }) {
         <div>
           <h1 dir="auto">{title}</h1>
           <div class="list-facts">
-            {app.shown.isShared && <p class="list-account">{app.shown.connection.accountName}</p>}
+            {app.shown.isShared && !app.merged.value && <p class="list-account">{app.shown.connection.accountName}</p>}
             <RowCount />
           </div>
         </div>
@@ -138,7 +151,7 @@ function ListHead({ title }: { title: string }) {
             >
               {t("unreadOnly")}
             </button>
-            <MailboxMenu key={mailbox.id} mailbox={mailbox} />
+            <MailboxMenu key={`${app.shown.sharedId}/${mailbox.id}`} mailbox={mailbox} />
           </>
         )}
       </div>
@@ -164,7 +177,7 @@ export function ListPane({ onMenu }: { onMenu: () => void }) {
       <Reminders />
       <ListHead title={title} />
       {search && <SearchRemarks search={search} />}
-      {app.list.value && <MessageListView list={app.list.value} />}
+      {app.rows && <MessageListView list={app.rows} />}
       <Splitter pane="list" />
     </section>
   );

@@ -1,8 +1,7 @@
 /** Virtualised message list: only the rows in view are in the DOM, even with 100,000 rows. */
 import { signal, useSignal, useSignalEffect } from "@preact/signals";
 import { useEffect, useLayoutEffect, useMemo, useRef } from "preact/hooks";
-import type { Id } from "../jmap/types.ts";
-import type { MessageList } from "../mail/message-list.ts";
+import type { Row, Rows } from "../mail/message-list.ts";
 import { STARRED } from "../mail/search.ts";
 import { t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
@@ -40,12 +39,12 @@ function EmptyList() {
   );
 }
 
-export function MessageListView({ list }: { list: MessageList }) {
+export function MessageListView({ list }: { list: Rows }) {
   const app = useApp();
   const scroller = useRef<HTMLDivElement>(null);
-  const anchor = useRef<{ id: Id; row: number } | null>(null);
+  const anchor = useRef<(Row & { row: number }) | null>(null);
   const rowPx = rowHeightPx.value;
-  const place = app.route.value.search || (list.query.mailboxId ?? "");
+  const place = app.route.value.search || (app.mailbox.value?.id ?? "");
   const shownPlace = useRef<string | null>(null);
   // Another list of the same folder, such as its unread mail, starts at the top.
   const startRow = useMemo(() => (place === shownPlace.current ? 0 : (app.scrolledRows.get(place) ?? 0)), [list]);
@@ -92,9 +91,8 @@ export function MessageListView({ list }: { list: MessageList }) {
 
   // Keep the open message in view during keyboard navigation.
   useSignalEffect(() => {
-    const { threadId, emailId } = app.route.value;
     const element = scroller.current;
-    const row = emailId ? list.rowOf(emailId) : threadId ? list.rowOfThread(threadId) : -1;
+    const row = app.openRow;
     if (!element || row < 0) return;
     const top = row * rowPx;
     if (top < element.scrollTop) element.scrollTop = top;
@@ -108,44 +106,48 @@ export function MessageListView({ list }: { list: MessageList }) {
     const element = scroller.current;
     if (!element) return;
     const known = anchor.current;
-    const row = known && element.scrollTop > 0 ? list.rowOf(known.id) : -1;
+    const row = known && element.scrollTop > 0 ? list.rowOf(known.email.id, known.list.store) : -1;
     if (known && row >= 0 && row !== known.row) element.scrollTop += (row - known.row) * rowPx;
     const firstRow = Math.floor(element.scrollTop / rowPx);
-    const id = list.idAt(firstRow);
-    anchor.current = id ? { id, row: firstRow } : null;
+    const found = list.at(firstRow);
+    anchor.current = found ? { ...found, row: firstRow } : null;
   });
 
   const total = list.total.value;
   const { mailbox, threadId, emailId } = app.route.value;
   const isOutgoing = ["sent", "drafts"].includes(app.mailbox.value?.role ?? "") && !app.route.value.search;
-  list.store.revision.value;
+  app.shown.revision.value;
   const rows = [];
   const height = total ?? first.value + count.value + (first.value > 0 ? MARGIN_ROWS : 0);
   const from = Math.max(0, first.value - MARGIN_ROWS);
   const until = Math.min(height, first.value + count.value + MARGIN_ROWS);
   for (let row = from; row < until; row += 1) {
-    const id = list.idAt(row);
-    const email = id && list.store.email(id);
+    const found = list.at(row);
     const top = row * rowPx;
-    if (!email) {
+    if (!found) {
       rows.push(<Placeholder key={`empty-${row}`} top={top} />);
       continue;
     }
+    const { email, list: source } = found;
+    const { id } = email;
+    const isShown = source.store === app.shown;
     rows.push(
       <MessageRow
-        key={id}
+        key={`${source.store.sharedId}/${id}`}
+        store={source.store}
         email={email}
-        emails={list.rowEmails(id)}
-        conversation={list.rowConversation(id)}
-        snippet={list.snippets.get(id)}
+        emails={source.rowEmails(id)}
+        conversation={source.rowConversation(id)}
+        snippet={source.snippets.get(id)}
         mailbox={mailbox}
         top={top}
         position={row + 1}
         total={list.size}
-        isOpen={emailId ? emailId === id : threadId === email.threadId}
-        isSelected={app.selection.has(id)}
+        isOpen={isShown && (emailId ? emailId === id : threadId === email.threadId)}
+        isSelected={isShown && app.selection.has(id)}
+        isLocked={!isShown && !app.selection.isEmpty}
         isOutgoing={isOutgoing}
-        isFound={list.query.mailboxId === null}
+        isFound={source.query.mailboxId === null}
       />,
     );
   }

@@ -1,9 +1,9 @@
 /** One row of the list: an email, or the latest of a conversation. */
 
-import type { App } from "../app.ts";
 import type { EmailAddress, EmailSummary, SearchSnippet } from "../jmap/types.ts";
 import { displayName, shortName, withoutDuplicates } from "../mail/addresses.ts";
 import { labelName, labelsOf } from "../mail/labels.ts";
+import type { MailStore } from "../mail/store.ts";
 import { hashOf, START } from "../route.ts";
 import { shortDate, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
@@ -45,6 +45,7 @@ function Marked({ text }: { text: string }) {
 }
 
 interface RowProps {
+  store: MailStore;
   email: EmailSummary;
   emails: EmailSummary[];
   conversation: EmailSummary[];
@@ -56,14 +57,17 @@ interface RowProps {
   total: number | null;
   isOpen: boolean;
   isSelected: boolean;
+  /** True while rows of another account are selected. */
+  isLocked: boolean;
   isOutgoing: boolean;
   /** True if the row is a result of a search across all folders. */
   isFound: boolean;
 }
 
-function places(app: App, email: EmailSummary): string {
-  const mailboxes = Object.keys(email.mailboxIds).flatMap((id) => app.shown.mailbox(id) ?? []);
-  return mailboxes.map(mailboxName).join(", ");
+function places(store: MailStore, email: EmailSummary): string {
+  const mailboxes = Object.keys(email.mailboxIds).flatMap((id) => store.mailbox(id) ?? []);
+  const owner = store.isShared ? `${store.connection.accountName.split("@")[0]} · ` : "";
+  return owner + mailboxes.map(mailboxName).join(", ");
 }
 
 /** The other party: the latest sender who is not the user, or else the first recipient. */
@@ -83,12 +87,17 @@ function Mark({ icon, label }: { icon: "reply" | "forward" | "clip"; label: stri
 
 export const MessageRow = memo((props: RowProps) => {
   const app = useApp();
-  const { email, emails, conversation, snippet, isSelected, isOpen } = props;
+  const { store, email, emails, conversation, snippet, isSelected, isLocked, isOpen } = props;
   const isUnread = emails.some((member) => !member.keywords.$seen);
   const isFlagged = emails.some((member) => member.keywords.$flagged);
-  const { isShared, connection } = app.shown;
-  const account = isShared ? connection.accountId : null;
-  const mayStar = app.commands.may("maySetKeywords", emails);
+  const { isShared, sharedId: account } = store;
+  const inAccount = (command: () => unknown) => {
+    if (isLocked) return app.notify(t("oneAccountOnly"));
+    app.showAccount(store);
+    command();
+  };
+  const toggle = () => inAccount(() => app.selection.toggle(email.id));
+  const mayStar = app.commands.may("maySetKeywords", emails, store);
   const subject = email.subject?.trim() || t("noSubject");
   const state = `${isUnread ? "unread" : ""} ${isOpen ? "open" : ""} ${isSelected ? "selected" : ""}`;
   return (
@@ -97,12 +106,12 @@ export const MessageRow = memo((props: RowProps) => {
       style={{ transform: `translateY(${props.top}px)` }}
       aria-posinset={props.position}
       aria-setsize={props.total ?? -1}
-      onDragStart={(event) => startDrag(app, event, subject, isSelected ? undefined : emails)}
+      onDragStart={(event) => inAccount(() => startDrag(app, event, subject, isSelected ? undefined : emails))}
       onContextMenu={(event) => {
         // Handle only a long touch; mouse users have the checkbox and the browser's context menu.
         if ((event as unknown as PointerEvent).pointerType !== "touch") return;
         event.preventDefault();
-        app.selection.toggle(email.id);
+        toggle();
       }}
     >
       <Initials address={correspondent(props, app.connection.session.username)} />
@@ -111,8 +120,9 @@ export const MessageRow = memo((props: RowProps) => {
         checked={isSelected}
         aria-label={`${t("select")}: ${subject}`}
         onClick={(event) => {
-          if (event.shiftKey) void app.selection.extendTo(email.id);
-          else app.selection.toggle(email.id);
+          if (isLocked) event.preventDefault();
+          if (event.shiftKey) inAccount(() => app.selection.extendTo(email.id));
+          else toggle();
         }}
       />
       <a
@@ -121,9 +131,9 @@ export const MessageRow = memo((props: RowProps) => {
         onClick={(event) => {
           if (event.ctrlKey || event.metaKey) return;
           event.preventDefault();
-          if (!app.selection.isEmpty) app.selection.toggle(email.id);
+          if (!app.selection.isEmpty) toggle();
           else if (email.keywords.$draft && props.isOutgoing && !isShared) void continueDraft(app, email);
-          else app.openEmail(email);
+          else app.openEmail(email, store);
         }}
       >
         <span class="row-head">
@@ -136,7 +146,11 @@ export const MessageRow = memo((props: RowProps) => {
               {conversation.length}
             </span>
           )}
-          {props.isFound && <span class="row-place">{places(app, email)}</span>}
+          {props.isFound && (
+            <span class="row-place" title={store.connection.accountName}>
+              {places(store, email)}
+            </span>
+          )}
           {email.keywords.$answered && <Mark icon="reply" label={t("wasAnswered")} />}
           {email.keywords.$forwarded && <Mark icon="forward" label={t("wasForwarded")} />}
           {email.hasAttachment && <Mark icon="clip" label={t("hasAttachment")} />}
@@ -155,11 +169,21 @@ export const MessageRow = memo((props: RowProps) => {
         </span>
       </a>
       <span class="row-actions">
-        {app.commands.may("archive", emails) && (
-          <IconButton icon="archive" label={t("archiveAction")} class="on-hover" onClick={() => app.archive(emails)} />
+        {app.commands.may("archive", emails, store) && (
+          <IconButton
+            icon="archive"
+            label={t("archiveAction")}
+            class="on-hover"
+            onClick={() => inAccount(() => app.archive(emails))}
+          />
         )}
-        {app.commands.may("mayRemoveItems", emails) && (
-          <IconButton icon="trash" label={t("deleteAction")} class="on-hover" onClick={() => app.delete(emails)} />
+        {app.commands.may("mayRemoveItems", emails, store) && (
+          <IconButton
+            icon="trash"
+            label={t("deleteAction")}
+            class="on-hover"
+            onClick={() => inAccount(() => app.delete(emails))}
+          />
         )}
         {(mayStar || isFlagged) && (
           <IconButton
@@ -168,7 +192,7 @@ export const MessageRow = memo((props: RowProps) => {
             isFilled={isFlagged}
             disabled={!mayStar}
             class={isFlagged ? "starred" : "on-hover"}
-            onClick={() => app.toggleStar(emails)}
+            onClick={() => inAccount(() => app.toggleStar(emails))}
           />
         )}
       </span>

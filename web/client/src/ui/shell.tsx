@@ -139,10 +139,10 @@ export function Shell() {
       ) : view === "filters" ? (
         FiltersView && <FiltersView />
       ) : (
-        // Ids repeat between accounts, so no view keeps its state from one to the next.
-        <main class="panes" key={app.shown}>
+        <main class="panes">
           <ListPane onMenu={() => (isMenuOpen.value = true)} />
-          <div class="reading-pane">
+          {/* Ids repeat between accounts, so the pane keeps no state from one to the next. */}
+          <div class="reading-pane" key={app.shown}>
             {threadId ? (
               Conversation && <Conversation threadId={threadId} emailId={emailId} />
             ) : (

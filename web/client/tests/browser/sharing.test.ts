@@ -415,3 +415,67 @@ test("sharing: mail goes out as the team until the user leaves it, and undo remo
   await notice(annas, "Not sent: You may not send from this address.");
   await expectMail(anna, "Catalogue", ["Drafts: Re: Catalogue"]);
 });
+
+test("sharing: one search pages through own and team mail, and acts on the right account", { skip }, async () => {
+  const shared = await joinTeam();
+  // Both accounts have more than a page. Every third message is the team's.
+  const subjects = Array.from({ length: 130 }, (_, number) => `Reunión ${number + 100}`);
+  for (const account of [{}, shared]) {
+    const { list } = await cluster.call<{ list: Mailbox[] }>(anna, "Mailbox/get", { ids: null, ...account });
+    const mailboxIds = { [list.find(({ role }) => role === "inbox")?.id ?? ""]: true };
+    const emails = subjects.map((subject, at) => {
+      const from = [{ name: "Mei", email: at === 2 ? anna.user : team }];
+      return [
+        `e${at}`,
+        { subject, from, mailboxIds, receivedAt: `${2020 - Math.floor(at / 9)}-0${9 - (at % 9)}-01T00:00:00Z` },
+      ];
+    });
+    const create = Object.fromEntries(emails.filter((_, at) => (at % 3 === 1) === (account === shared)));
+    await cluster.call(anna, "Email/set", { create, ...account });
+  }
+  const page = await signIn(anna);
+  await folder(page, team, "Inbox").waitFor();
+  const search = async (text: string) => {
+    await page.getByRole("searchbox").fill(text);
+    await page.keyboard.press("Enter");
+  };
+  const listed = () => page.locator(".row-subject").allTextContents();
+  await search("reunión");
+  await expectSoon(async () => (await listed()).slice(0, 6), subjects.slice(0, 6));
+  await row(page, "Reunión 101").getByText("info · Inbox").waitFor();
+  for (const name of subjects.slice(0, 3)) {
+    await page.keyboard.press("j");
+    await page.getByRole("heading", { name, exact: true }).waitFor();
+  }
+  await row(page, "Reunión 104").hover();
+  await page.getByLabel("Select: Reunión 104").check();
+  await row(page, "Reunión 103").click();
+  await notice(page, "one account at a time");
+  await page.keyboard.press("e");
+  await expectMail(anna, "104", ["Archive: Reunión 104"], shared);
+  await expectMail(anna, "103", ["Inbox: Reunión 103"]);
+  await expectSoon(async () => {
+    await page.locator(".list-scroller").evaluate((list) => list.scrollTo(0, list.scrollHeight));
+    return (await listed()).slice(-6);
+  }, subjects.slice(-6));
+  await page.getByText("130 messages").waitFor();
+
+  await search("reunion");
+  await page.getByText("No results").waitFor();
+  await search("from:me reunión");
+  await expectSoon(listed, ["Reunión 102"]);
+  await cluster.addMessage(anna, "inbox", { subject: "Reunión today", from: [{ email: anna.user }] });
+  await expectSoon(listed, ["Reunión today", "Reunión 102"]);
+
+  await page.route("**/jmap/api", (route) => {
+    const [[name, { accountId }, id]] = route.request().postDataJSON().methodCalls;
+    if (name !== "Email/query" || accountId !== shared.accountId) return route.continue();
+    return route.fulfill({ json: { methodResponses: [["error", { type: "unsupportedFilter" }, id]] } });
+  });
+  await search("today");
+  await page.getByText(`Results from ${team} could not be loaded.`).waitFor();
+  await expectSoon(listed, ["Reunión today"]);
+  await button(page, "Clear search").click();
+  await page.waitForURL("**/#/inbox");
+  await page.close();
+});

@@ -65,3 +65,10 @@ test("search finds a subfolder by its path", () => {
   const found = (path: string) => (parseSearch(`in:${path}`, mailboxes) as FilterCondition).inMailbox;
   assert.deepEqual(["Travel/Spain", "work/spain", "spain", "Home/Spain"].map(found), ["F2", "F1", "F1", undefined]);
 });
+
+test("me stands for the user's addresses, unless it is quoted", () => {
+  const read = (query: string) => parseSearch(query, [], ["a@x", "b@x"]);
+  assert.deepEqual(read("From:Me"), or({ from: "a@x" }, { from: "b@x" }));
+  assert.deepEqual(read("-cc:(me)"), not(or({ cc: "a@x" }, { cc: "b@x" })));
+  assert.deepEqual(read('from:"me" subject:me me'), and({ from: "me" }, { subject: "me" }, { text: "me" }));
+});
