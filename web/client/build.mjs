@@ -1,6 +1,7 @@
 // Builds the client into a folder: `node build.mjs [FOLDER]`, by default dist.
 // `--test` runs the unit tests, `--test-browser [NAME…]` those in Chromium, `--trial [PORT]` serves the client with invented mail,
 // `--bench webmail|console [SIZE…]` measures it against the program MAILROOK_BIN.
+// `--screenshots` renews the README's pictures of the webmail, also with MAILROOK_BIN.
 // `--console [PORT https://SERVER]` builds only the admin console, and serves it in front of a server's admin listener.
 // A NAME that ends in `.test.ts` selects a file, also after `--test`.
 import { spawnSync } from "node:child_process";
@@ -292,6 +293,9 @@ if (first === "--test") {
 } else if (first === "--trial") {
   await buildClient(dist);
   process.exitCode = await run([join(home, "tests/server/trial.ts")], [], rest);
+} else if (first === "--screenshots") {
+  await buildClient(dist);
+  process.exitCode = await run([join(home, "tests/server/screenshots.ts")], [], [join(home, "../../docs/images")]);
 } else if (first === "--console") {
   await buildConsole(join(dist, "console"));
   if (rest.length > 0) process.exitCode = await run([join(home, "tests/server/console-trial.ts")], [], rest);

@@ -117,7 +117,7 @@ const SPECIAL: InventedEmail[] = [
     mailbox: "inbox",
     minutesAgo: 12,
     isUnread: true,
-    html: `<div>Ghent it is 🎉 I have asked the venue for an offer, it is attached. Could one of you check the rooms by Thursday?</div><div><br></div><div>Clara</div><br><div class="gmail_quote"><div>On Tue, Anna Winter &lt;anna@example.org&gt; wrote:</div><blockquote>Ghent for me: no flight, and the venue has a garden.</blockquote></div>`,
+    html: `<div>Ghent it is! The venue's offer is attached. Could one of you check the rooms by Thursday?</div><div><br></div><div>Clara</div><br><div class="gmail_quote"><div>On Tue, Anna Winter &lt;anna@example.org&gt; wrote:</div><blockquote>Ghent for me: no flight, and the venue has a garden.</blockquote></div>`,
     attachments: [
       { name: "Offer Ghent, 16–18 March.pdf", type: "application/pdf", content: "%PDF-1.4 invented" },
       { name: "rooms.xlsx", type: "application/vnd.ms-excel", content: "invented".repeat(9000) },
