@@ -53,7 +53,7 @@ mod uploaded_files;
 pub use adoption::AdoptionRequest;
 pub use body_read_ahead::BodyReadAhead;
 pub use calls::{DirectoryCalls, MailstoreCalls, PendingCall, PendingOperation, QueueCalls};
-pub use chunk_codec::{copy_body_range, decompress_chunk};
+pub use chunk_codec::{copy_body_range, decompress_chunk, to_legacy_chunk};
 pub use cluster_broadcast::ClusterBroadcast;
 pub use contacts::batch_card_writes;
 pub use detail_head::{DetailHead, StoredAddresses};

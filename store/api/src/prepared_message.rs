@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     StoreError,
-    chunk_codec::{compress_chunk, raw_chunk},
+    chunk_codec::{encode_body, raw_chunk},
     thread_keys::derive_thread_keys,
 };
 
@@ -71,7 +71,7 @@ impl PreparedMessage {
             size,
             crlf_growth: crlf_growth(raw, bare_lfs),
             hash: BlobHash(*blake3::hash(raw).as_bytes()),
-            chunks: raw.chunks(BodyChunk::RAW_LEN).map(compress_chunk).collect(),
+            chunks: encode_body(raw, &detail.structure),
             detail: detail.encode(),
             signature: signature.as_bytes().to_vec(),
         })
@@ -130,7 +130,7 @@ impl PreparedMessage {
         self.hash
     }
 
-    /// Chunks as they are stored.
+    /// Chunks as they are sent to a shard at the newest feature level.
     pub fn chunks(&self) -> &[BodyChunk] {
         &self.chunks
     }
@@ -326,7 +326,7 @@ impl ParsedMessageDetail {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::copy_body_range;
+    use crate::{chunk_codec::compress_chunk, copy_body_range};
 
     #[test]
     fn a_body_is_read_back_in_any_range() {

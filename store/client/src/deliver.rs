@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::{
     StoreClient, feature_level::new_body, group_client::one_result_each, move_wait::MoveWait,
-    upload::sieve_inline_len,
+    upload::sieve_inline_max,
 };
 
 /// Maximum recipients per command. With a kilobyte of header fields each, they fit in one Raft log
@@ -320,7 +320,7 @@ fn split_into_commands(
     for at in recipients {
         let len = actions.get(at).and_then(Option::as_ref).map_or(0, |of| {
             let metadata: usize = of.bodies.iter().map(|body| body.metadata_len()).sum();
-            of.encoded_len() + metadata + sieve_inline_len(of).unwrap_or(0)
+            of.encoded_len() + metadata + sieve_inline_max(of)
         });
         match commands.last_mut() {
             Some(last)

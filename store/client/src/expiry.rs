@@ -1,7 +1,9 @@
 //! Removal of expired data on shards without traffic.
 
 use mailrook_cluster::RaftRole;
-use mailrook_mailbox::{LEVEL_SHARING, has_bodies_to_free, has_overdue_cleanup, shard_command};
+use mailrook_mailbox::{
+    LEVEL_PARTS, LEVEL_SHARING, has_bodies_to_free, has_overdue_cleanup, shard_command,
+};
 use mailrook_meta::meta_query;
 use mailrook_store_api::StoreError;
 use mailrook_types::{ShardId, Timestamp};
@@ -19,6 +21,8 @@ impl StoreClient {
     /// # Errors
     /// A shard is unreachable. All other shards have still been processed.
     pub async fn remove_expired(&self) -> Result<u32, StoreError> {
+        // Deliveries use the cached level, so that they never wait for the directory.
+        self.feature_level_for(LEVEL_PARTS).await?;
         self.for_each_shard(|shard| self.remove_expired_of(shard))
             .await
     }

@@ -4,15 +4,15 @@
 //! must be a single command to be atomic: if the remaining data does not fit in a Raft log entry,
 //! it is sent as one more upload.
 
-use std::time::Duration;
+use std::{borrow::Cow, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_cluster::simulation;
 use mailrook_mailbox::{
-    AppendBatch, BodyChunk, BodyChunkCodec, BodySource, LEVEL_CUSTODY, MailboxRef, NewMessage,
-    ReplacementMessage, SieveActions, StripCustody, UploadChunkCommand, shard_command,
+    AppendBatch, BodyChunk, BodyChunkCodec, BodySource, LEVEL_CUSTODY, LEVEL_PARTS, MailboxRef,
+    NewMessage, ReplacementMessage, SieveActions, StripCustody, UploadChunkCommand, shard_command,
 };
-use mailrook_store_api::{PreparedActions, PreparedMessage, StoreError};
+use mailrook_store_api::{PreparedActions, PreparedMessage, StoreError, to_legacy_chunk};
 use mailrook_types::{Flags, ShardId, Timestamp, UploadId};
 use tokio::{sync::Mutex, time::timeout};
 
@@ -52,10 +52,10 @@ pub(crate) struct StoredMessageParts<'a> {
     pub(crate) internal_date: Timestamp,
 }
 
-/// Size of the bodies of `actions` in a command; `None` if they are uploaded.
-pub(crate) fn sieve_inline_len(actions: &PreparedActions) -> Option<usize> {
-    let len = actions.bodies.iter().map(|body| body.stored_len()).sum();
-    (len <= SIEVE_INLINE_MAX).then_some(len)
+/// Room for the bodies of `actions` in a command, whatever their encoding. Larger ones are uploaded.
+pub(crate) fn sieve_inline_max(actions: &PreparedActions) -> usize {
+    let len: usize = actions.bodies.iter().map(|body| body.size() as usize).sum();
+    len.min(SIEVE_INLINE_MAX)
 }
 
 impl StoreClient {
@@ -65,10 +65,11 @@ impl StoreClient {
         shard: ShardId,
         message: &PreparedMessage,
     ) -> Result<BodySource, StoreError> {
-        if message.stored_len() <= INLINE_MAX {
-            return Ok(inline(message));
+        let body = self.chunks_to_send(message).await?;
+        if stored_len(&body) <= INLINE_MAX {
+            return Ok(inline(body));
         }
-        let mut sources = self.upload_bodies(shard, &[message]).await?;
+        let mut sources = self.upload_bodies(shard, &[body]).await?;
         sources.pop().ok_or_else(no_source)
     }
 
@@ -80,8 +81,8 @@ impl StoreClient {
         mailbox: &MailboxRef,
         all: &[StoredMessageParts<'_>],
     ) -> Result<ReplacementMessage, StoreError> {
-        let sources = self.send_bodies(shard, all).await?;
         let detail_level = self.detail_level().await;
+        let sources = self.send_bodies(shard, all).await?;
         let new = all.iter().zip(sources).map(|(of, source)| {
             Ok(NewMessage {
                 body: new_body(of.message, source, detail_level)?,
@@ -123,13 +124,14 @@ impl StoreClient {
     ) -> Result<Vec<BodySource>, StoreError> {
         let mut room = UPLOADED_BODIES_MAX;
         let (mut sources, mut apart) = (Vec::with_capacity(all.len()), Vec::new());
-        for message in all.iter().map(|of| of.message) {
-            let len = message.stored_len();
+        for of in all {
+            let body = self.chunks_to_send(of.message).await?;
+            let len = stored_len(&body);
             if len <= INLINE_MAX && len <= room {
                 room -= len;
-                sources.push(Some(inline(message)));
+                sources.push(Some(inline(body)));
             } else {
-                apart.push(message);
+                apart.push(body);
                 sources.push(None);
             }
         }
@@ -151,12 +153,17 @@ impl StoreClient {
         shard: ShardId,
         actions: &PreparedActions,
     ) -> Result<SieveActions, StoreError> {
-        let messages: Vec<&PreparedMessage> = actions.bodies.iter().map(|body| &**body).collect();
-        let sources = match sieve_inline_len(actions) {
-            Some(_) => messages.iter().map(|message| inline(message)).collect(),
-            None => self.upload_bodies(shard, &messages).await?,
+        let (mut encoded, mut len) = (Vec::new(), 0);
+        for message in &actions.bodies {
+            let body = self.chunks_to_send(message).await?;
+            len += stored_len(&body);
+            encoded.push(body);
+        }
+        let sources: Vec<BodySource> = match len <= sieve_inline_max(actions) {
+            true => encoded.into_iter().map(inline).collect(),
+            false => self.upload_bodies(shard, &encoded).await?,
         };
-        let bodies = messages.iter().zip(sources);
+        let bodies = actions.bodies.iter().zip(sources);
         let bodies = bodies.map(|(message, source)| message.to_new_body(source));
         let mut actions = actions.with_bodies(bodies.collect());
         if !self.has_reached(LEVEL_CUSTODY) {
@@ -165,17 +172,36 @@ impl StoreClient {
         Ok(actions)
     }
 
+    /// Returns a message's chunks in an encoding that all nodes are known to support.
+    async fn chunks_to_send<'a>(
+        &self,
+        message: &'a PreparedMessage,
+    ) -> Result<Cow<'a, [BodyChunk]>, StoreError> {
+        if self.has_reached(LEVEL_PARTS) {
+            return Ok(Cow::Borrowed(message.chunks()));
+        }
+        let mut chunks = Vec::new();
+        for chunk in message.chunks() {
+            if !chunks.is_empty() {
+                // A large message must not hold up the other sessions of this thread.
+                tokio::task::yield_now().await;
+            }
+            chunks.push(to_legacy_chunk(chunk)?);
+        }
+        Ok(Cow::Owned(chunks))
+    }
+
     async fn upload_bodies(
         &self,
         shard: ShardId,
-        messages: &[&PreparedMessage],
+        bodies: &[Cow<'_, [BodyChunk]>],
     ) -> Result<Vec<BodySource>, StoreError> {
-        let mut uploads = Vec::with_capacity(messages.len());
-        let mut sources = Vec::with_capacity(messages.len());
-        for message in messages {
+        let mut uploads = Vec::with_capacity(bodies.len());
+        let mut sources = Vec::with_capacity(bodies.len());
+        for body in bodies {
             let upload = new_upload_id()?;
-            uploads.push((upload, message.chunks()));
-            let digests = digests(message.chunks());
+            uploads.push((upload, &**body));
+            let digests = digests(body);
             sources.push(BodySource::Uploaded { upload, digests });
         }
         self.upload(shard, &uploads).await?;
@@ -238,8 +264,12 @@ fn no_source() -> StoreError {
     StoreError::Internal("the upload has no source".to_owned())
 }
 
-fn inline(message: &PreparedMessage) -> BodySource {
-    BodySource::Inline(message.chunks().to_vec())
+fn inline(body: Cow<'_, [BodyChunk]>) -> BodySource {
+    BodySource::Inline(body.into_owned())
+}
+
+fn stored_len(body: &[BodyChunk]) -> usize {
+    body.iter().map(|chunk| chunk.bytes.len()).sum()
 }
 
 /// Wraps bytes in an uncompressed chunk.

@@ -23,6 +23,8 @@ fn encode_chunk(chunk: &BodyChunk) -> Vec<u8> {
     bytes.push(match chunk.codec {
         BodyChunkCodec::Raw => 1,
         BodyChunkCodec::Lz4 => 2,
+        BodyChunkCodec::Zstd => 3,
+        BodyChunkCodec::Split => 4,
     });
     bytes
 }
@@ -31,6 +33,8 @@ fn decode_chunk(mut bytes: Vec<u8>) -> Result<BodyChunk, Damage> {
     let codec = match bytes.pop() {
         Some(1) => BodyChunkCodec::Raw,
         Some(2) => BodyChunkCodec::Lz4,
+        Some(3) => BodyChunkCodec::Zstd,
+        Some(4) => BodyChunkCodec::Split,
         _ => return Err(Damage("a chunk of a body has an unknown codec")),
     };
     Ok(BodyChunk { codec, bytes })
@@ -51,8 +55,7 @@ pub(crate) fn chunks(
     first: u32,
     count: u32,
 ) -> Result<Option<Vec<BodyChunk>>, KvError> {
-    // Most bodies arrived with their message and have one chunk. It is stored under the hash, and
-    // only if the body record exists.
+    // A legacy inline chunk is stored under the hash alone, and only if the body record exists.
     if (first, count) == (0, 1)
         && let Some(stored) = view.get(KeySpace::Body, &key::chunk(hash, None, 0))?
     {
@@ -63,7 +66,7 @@ pub(crate) fn chunks(
     };
     let mut chunks = Vec::new();
     for number in first..first.saturating_add(count).min(record.chunks) {
-        let stored = view.get(KeySpace::Body, &key::chunk(hash, record.place, number))?;
+        let stored = view.get(KeySpace::Body, &record.chunk_key(hash, number))?;
         chunks.push(decode_chunk(
             stored.ok_or(Damage("a chunk of a body is missing"))?,
         )?);
@@ -174,39 +177,55 @@ pub(crate) fn add_reference(
             record.refs += messages;
             record
         }
-        None => BodyRecord {
-            refs: messages,
-            size: body.size,
-            chunks: u64::from(body.size).div_ceil(BodyChunk::RAW_LEN as u64) as u32,
-            place: store(view, body)?,
-            expires_ms: None,
-        },
+        None => store(view, body, messages)?,
     };
     view.put(KeySpace::Index, key::body(&body.hash), record.encode());
     Ok(())
 }
 
 /// Stores the inline chunks of a new body, or assigns its uploaded chunks to it.
-fn store(view: &mut dyn WriteView, body: &NewMessageBody) -> Result<Option<UploadId>, KvError> {
+fn store(
+    view: &mut dyn WriteView,
+    body: &NewMessageBody,
+    refs: u64,
+) -> Result<BodyRecord, KvError> {
+    let mut record = BodyRecord {
+        refs,
+        size: body.size,
+        chunks: u64::from(body.size).div_ceil(BodyChunk::RAW_LEN as u64) as u32,
+        place: None,
+        expires_ms: None,
+        encoding: None,
+    };
     match &body.source {
         BodySource::Inline(chunks) => {
+            record.encoding = encoding_digest(chunks);
             for (number, chunk) in (0..).zip(chunks) {
-                view.put(
-                    KeySpace::Body,
-                    key::chunk(&body.hash, None, number),
-                    encode_chunk(chunk),
-                );
+                let key = record.chunk_key(&body.hash, number);
+                view.put(KeySpace::Body, key, encode_chunk(chunk));
             }
-            Ok(None)
         }
-        BodySource::Uploaded { digests, .. } if digests.is_empty() => Ok(None),
+        BodySource::Uploaded { digests, .. } if digests.is_empty() => {}
         BodySource::Uploaded { upload, .. } => {
             forget_upload(view, *upload)?;
             let used = UploadRecord::Used(body.hash);
             view.put(KeySpace::Index, key::upload(*upload), used.encode());
-            Ok(Some(*upload))
+            record.place = Some(*upload);
         }
     }
+    Ok(record)
+}
+
+/// Tells the encodings of one message apart, because backups and catch-up identify chunks by key.
+fn encoding_digest(chunks: &[BodyChunk]) -> Option<[u8; 8]> {
+    if chunks.iter().all(BodyChunk::is_legacy) {
+        return None;
+    }
+    let mut hasher = blake3::Hasher::new();
+    for chunk in chunks {
+        hasher.update(&chunk.bytes);
+    }
+    hasher.finalize().as_bytes().first_chunk().copied()
 }
 
 /// Adds a reference to a body that already has one.
@@ -243,7 +262,7 @@ pub(crate) fn release_reference(
 /// Deletes a body without references. Returns the number of its chunks.
 pub(crate) fn remove(view: &mut dyn WriteView, hash: &BlobHash, record: &BodyRecord) -> u32 {
     for chunk in 0..record.chunks {
-        view.delete(KeySpace::Body, key::chunk(hash, record.place, chunk));
+        view.delete(KeySpace::Body, record.chunk_key(hash, chunk));
     }
     if let Some(upload) = record.place {
         view.delete(KeySpace::Index, key::upload(upload));

@@ -82,9 +82,7 @@ pub(crate) fn chunk_keys(key: &[u8], value: &[u8]) -> Result<Vec<Vec<u8>>, KvErr
             );
             let record = BodyRecord::decode(value)?;
             let chunks = 0..record.chunks;
-            Ok(chunks
-                .map(|chunk| key::chunk(&hash, record.place, chunk))
-                .collect())
+            Ok(chunks.map(|chunk| record.chunk_key(&hash, chunk)).collect())
         }
         // The digest of an unfinished upload's chunk. A finished one has none: its chunks belong to a body.
         [UPLOAD, rest @ ..] if rest.len() > ID_LEN => {

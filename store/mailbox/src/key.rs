@@ -49,6 +49,7 @@
 //! | Index | `21` upload | upload |
 //! | Index | `21` upload chunk | digest of one of its chunks |
 //! | Body | `22` hash chunk | chunk of a body that came with its command |
+//! | Body | `22` hash chunk encoding | the same, with a codec of feature level 14 |
 //! | Body | `23` upload chunk | chunk of a body that was uploaded |
 //! | Index | `30` slot table key | entry of a cluster-wide table |
 //! | Index | `31` client sequence | cached replies to table changes |

@@ -53,7 +53,6 @@ versioned!(
     AclUsage,
     AnnotationRecord,
     AnnotationUsage,
-    BodyRecord,
     DeletedMailboxes,
     KeywordTable,
     OriginRecord,
@@ -471,6 +470,41 @@ pub(crate) struct BodyRecord {
     pub place: Option<UploadId>,
     /// Time at which the body is deleted. Set while there are no references.
     pub expires_ms: Option<i64>,
+    /// Digest of the chunks, which is part of their keys. Set for inline bodies with a codec of
+    /// [`LEVEL_PARTS`](crate::LEVEL_PARTS), whose bytes the hash does not determine.
+    #[serde(skip)]
+    pub encoding: Option<[u8; 8]>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum StoredBodyRecord<R> {
+    V1(R),
+    V2(R, [u8; 8]),
+}
+
+impl BodyRecord {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        encode(&match self.encoding {
+            None => StoredBodyRecord::V1(self),
+            Some(encoding) => StoredBodyRecord::V2(self, encoding),
+        })
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<BodyRecord, RecordError> {
+        Ok(match decode::<StoredBodyRecord<BodyRecord>>(bytes)? {
+            StoredBodyRecord::V1(record) => record,
+            StoredBodyRecord::V2(record, encoding) => BodyRecord {
+                encoding: Some(encoding),
+                ..record
+            },
+        })
+    }
+
+    pub(crate) fn chunk_key(&self, hash: &BlobHash, number: u32) -> Vec<u8> {
+        let mut key = key::chunk(hash, self.place, number);
+        key.extend(self.encoding.iter().flatten());
+        key
+    }
 }
 
 /// Stored state of an upload.

@@ -679,6 +679,11 @@ pub struct BodyChunk {
 impl BodyChunk {
     /// Uncompressed size of a chunk: 256 KiB, so that no log entry is large enough to delay others.
     pub const RAW_LEN: usize = 256 * 1024;
+
+    /// True if the chunk may be sent below [`LEVEL_PARTS`](crate::LEVEL_PARTS).
+    pub fn is_legacy(&self) -> bool {
+        matches!(self.codec, BodyChunkCodec::Raw | BodyChunkCodec::Lz4)
+    }
 }
 
 /// Encoding of a chunk.
@@ -688,6 +693,10 @@ pub enum BodyChunkCodec {
     Raw,
     /// One LZ4 block without a frame.
     Lz4,
+    /// One zstd frame that states its content size. Since [`LEVEL_PARTS`](crate::LEVEL_PARTS).
+    Zstd,
+    /// A [`SplitChunk`](crate::SplitChunk). Since [`LEVEL_PARTS`](crate::LEVEL_PARTS).
+    Split,
 }
 
 /// Chunk of an upload.

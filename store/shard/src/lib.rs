@@ -25,6 +25,7 @@ mod reply;
 mod shared_table;
 mod sieve;
 mod sieve_actions;
+mod split_chunk;
 mod table_page;
 mod thread_keys;
 pub mod transmissions;
@@ -104,5 +105,6 @@ pub use sieve_actions::{
     Filing, MessageProvenance, SenderStatus, SieveActions, SieveDeliveryRefusal, SieveMail,
     TrackingId,
 };
+pub use split_chunk::{LEVEL_PARTS, SplitChunk};
 pub use table_page::{TablePage, TablePageBuilder};
 pub use thread_keys::{distinct_thread_keys, read_thread_keys};

@@ -21,7 +21,7 @@ use super::{
 /// Number of damaged chunks after which a scrub slice ends.
 pub(crate) const DAMAGED_CHUNKS_MAX: usize = 100;
 
-/// Maximum key length when searching for an unreadable key. Chunk keys are 37 bytes long.
+/// Maximum key length when searching for an unreadable key. Chunk keys have up to 45 bytes.
 const KEY_BYTES_MAX: usize = 64;
 
 /// Callback that receives the size of each record read. It may sleep, or end the slice.

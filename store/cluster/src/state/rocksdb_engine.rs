@@ -45,6 +45,10 @@ const SYNC_STEP_BYTES: u64 = 1 << 20;
 /// 256 MiB.
 const MANIFEST_PREALLOCATION_BYTES: usize = 64 << 10;
 
+/// Compression level of message details: the fastest with entropy coding, since every compaction
+/// compresses them again.
+const DETAIL_ZSTD_LEVEL: i32 = 1;
+
 /// Bloom filter bits per key, for a false positive rate of 1 %.
 const BLOOM_BITS: f64 = 10.0;
 
@@ -198,8 +202,19 @@ impl RocksDbEngine {
 
     fn space_options(&self, space: KeySpace) -> Options {
         let mut options = match space {
-            KeySpace::Index => self.compressed_table_options(8 << 10),
-            KeySpace::Detail => self.compressed_table_options(16 << 10),
+            KeySpace::Index => {
+                let mut options = self.table_options(8 << 10);
+                options.set_compression_type(DBCompressionType::Lz4);
+                options
+            }
+            KeySpace::Detail => {
+                // Every release links zstd, so this needs no feature level.
+                let mut options = self.table_options(16 << 10);
+                options.set_compression_type(DBCompressionType::Zstd);
+                // All but the level are RocksDB's defaults.
+                options.set_compression_options(-14, DETAIL_ZSTD_LEVEL, 0, 0);
+                options
+            }
             KeySpace::Body => {
                 let mut options = self.table_options(8 << 10);
                 options.set_enable_blob_files(true);
@@ -220,12 +235,6 @@ impl RocksDbEngine {
             // Most messages that are read have been flushed.
             KeySpace::Detail | KeySpace::Body => MESSAGE_BUFFER_BLOOM_SHARE,
         });
-        options
-    }
-
-    fn compressed_table_options(&self, block_bytes: usize) -> Options {
-        let mut options = self.table_options(block_bytes);
-        options.set_compression_type(DBCompressionType::Lz4);
         options
     }
 

@@ -69,7 +69,7 @@ fn check_bodies(
             check.expect_queued(expires_ms, &ExpiringEntry::Body(hash));
         }
         for chunk in 0..record.chunks {
-            let there = chunks.remove(&key::chunk(&hash, record.place, chunk));
+            let there = chunks.remove(&record.chunk_key(&hash, chunk));
             check.expect(there, || format!("body {hash} is missing chunk {chunk}"));
         }
         if let Some(upload) = record.place {

@@ -6,8 +6,8 @@ use std::{sync::Arc, time::Duration};
 use mailrook_mailbox::{
     ClaimedDeliveryJob, Custody, DeduplicationKey, DeliveryJobReport, HoldOwner, HoldReason,
     JobClaimRequest, JobHold, JobReportOutcome, LEVEL_CUSTODY, LEVEL_IRREGULAR_ADDRESSES,
-    LEVEL_QUEUE, NewDeliveryJob, QueuedEnvelope, QueuedMessageOrigin, QueuedRecipient, SenderTrust,
-    TransportRequirements,
+    LEVEL_PARTS, LEVEL_QUEUE, NewDeliveryJob, QueuedEnvelope, QueuedMessageOrigin, QueuedRecipient,
+    SenderTrust, TransportRequirements,
 };
 use mailrook_store_api::{
     EnqueueReceipt, JobReportWithDsn, MailQueue, OutgoingMessage, PreparedMessage, StoreError,
@@ -254,4 +254,19 @@ async fn a_large_message_goes_ahead_in_chunks_and_so_does_a_large_report() {
     assert_eq!(octets(&client, shard, &next.jobs[0]).await[0], 0x81);
     assert_eq!(messages(&client).await, 1);
     node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bodies_keep_the_legacy_codec_until_the_level_is_raised() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = open(dir.path()).await;
+    let client = forgetful_client(&node).await;
+    for level in [LEVEL_PARTS - 1, LEVEL_PARTS] {
+        raise_level(&client, level).await;
+        let body = message(&format!("level {level} ").repeat(50));
+        let queued = client.enqueue(mail(&body, &["a@one.test"]), None, None);
+        let shard = queued.await.unwrap().shard;
+        let chunks = client.read_body_chunks(shard, body.hash(), 0, 1).await;
+        assert_eq!(chunks.unwrap().unwrap()[0].is_legacy(), level < LEVEL_PARTS);
+    }
 }

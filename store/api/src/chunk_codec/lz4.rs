@@ -1,10 +1,8 @@
-//! Compression of body chunks. A compressed chunk is its raw length (four bytes, little-endian)
-//! followed by one LZ4 block.
-
-use std::borrow::Cow;
+//! Chunks below feature level 14: the raw length (four bytes, little-endian), then one LZ4 block.
 
 use mailrook_shard::{BodyChunk, BodyChunkCodec};
 
+use super::damaged;
 use crate::StoreError;
 
 /// Partial decompression is used only if the wanted prefix is at most 1/N of its chunk, because
@@ -16,9 +14,8 @@ const MATCH_BYTES_MIN: usize = 4;
 
 /// Compresses a chunk, or leaves it uncompressed if compression saves no space.
 ///
-/// Another compressor would need a feature level: a replica that catches up keeps its own encoding
-/// of a body, and replica digests cover the stored bytes.
-pub(crate) fn compress_chunk(raw: &[u8]) -> BodyChunk {
+/// The output must never change: these chunks are keyed by the hash of the raw body alone.
+pub(super) fn compress_chunk(raw: &[u8]) -> BodyChunk {
     let bytes = lz4_flex::block::compress_prepend_size(raw);
     if bytes.len() < raw.len() {
         return BodyChunk {
@@ -32,34 +29,8 @@ pub(crate) fn compress_chunk(raw: &[u8]) -> BodyChunk {
     }
 }
 
-/// Decompresses a chunk.
-///
-/// # Errors
-/// [`StoreError::Internal`] if the chunk is damaged.
-pub fn decompress_chunk(chunk: BodyChunk) -> Result<Vec<u8>, StoreError> {
-    decompress_at_least(chunk, BodyChunk::RAW_LEN)
-}
-
 /// Decompresses a chunk, but may stop after `wanted` bytes.
-fn decompress_at_least(chunk: BodyChunk, wanted: usize) -> Result<Vec<u8>, StoreError> {
-    match chunk.codec {
-        BodyChunkCodec::Raw => Ok(chunk.bytes),
-        BodyChunkCodec::Lz4 => decompress_lz4(&chunk.bytes, wanted),
-    }
-}
-
-/// Decompresses a chunk, or borrows one that is not compressed.
-pub(crate) fn raw_chunk(chunk: &BodyChunk) -> Result<Cow<'_, [u8]>, StoreError> {
-    match chunk.codec {
-        BodyChunkCodec::Raw => Ok(Cow::Borrowed(&chunk.bytes)),
-        BodyChunkCodec::Lz4 => decompress_lz4(&chunk.bytes, BodyChunk::RAW_LEN).map(Cow::Owned),
-    }
-}
-
-fn decompress_lz4(bytes: &[u8], wanted: usize) -> Result<Vec<u8>, StoreError> {
-    let damaged = |cause: &dyn std::fmt::Display| {
-        StoreError::Internal(format!("cannot decompress a chunk of a body: {cause}"))
-    };
+pub(super) fn decompress(bytes: &[u8], wanted: usize) -> Result<Vec<u8>, StoreError> {
     let (len, block) =
         lz4_flex::block::uncompressed_size(bytes).map_err(|error| damaged(&error))?;
     if len > BodyChunk::RAW_LEN {
@@ -109,38 +80,12 @@ fn read_length(half: u8, block: &mut &[u8]) -> Option<usize> {
     Some(length)
 }
 
-/// Copies the bytes `start..end` of a body out of `chunks`, the first of which has number `first`.
-///
-/// # Errors
-/// [`StoreError::Internal`] if a chunk is damaged.
-pub fn copy_body_range(
-    chunks: Vec<BodyChunk>,
-    first: u32,
-    start: u32,
-    end: u32,
-) -> Result<Vec<u8>, StoreError> {
-    let (start, end) = (start as usize, end as usize);
-    let mut bytes = Vec::new();
-    for (index, chunk) in chunks.into_iter().enumerate() {
-        let chunk_start = (first as usize + index) * BodyChunk::RAW_LEN;
-        let raw = decompress_at_least(chunk, end.saturating_sub(chunk_start))?;
-        let from = start.saturating_sub(chunk_start).min(raw.len());
-        let to = end.saturating_sub(chunk_start).min(raw.len());
-        if bytes.is_empty() && from == 0 && to == raw.len() {
-            // Most bodies are one chunk.
-            bytes = raw;
-        } else if from < to {
-            bytes.extend_from_slice(&raw[from..to]);
-        }
-    }
-    Ok(bytes)
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::{collection::vec, prelude::*, sample::Index};
 
     use super::*;
+    use crate::{copy_body_range, decompress_chunk};
 
     /// Bytes with literals and matches of all lengths, overlapping ones included.
     fn repetitive_bytes() -> impl Strategy<Value = Vec<u8>> {

@@ -1,0 +1,78 @@
+//! Exact conversion between bytes and base64 in lines of one length (RFC 2045 §6.8).
+
+use std::{num::NonZeroUsize, sync::LazyLock};
+
+use base64_next::{
+    Engine,
+    engine::{Simd, general_purpose::PAD},
+};
+use serde::{Deserialize, Serialize};
+
+/// Accepts only canonical padding and trailing bits, so decoding loses nothing.
+static BASE64: LazyLock<Simd> = LazyLock::new(|| Simd::standard(PAD));
+
+/// Line breaks of a piece of base64. A piece may start with a line break, but never ends with one.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct LineFormat {
+    /// Characters before the first line break.
+    first_len: usize,
+    /// Characters per line after that.
+    line_len: NonZeroUsize,
+    is_crlf: bool,
+}
+
+impl LineFormat {
+    /// Takes the format from the first line; `None` if that is empty.
+    pub(super) fn detect(text: &[u8]) -> Option<LineFormat> {
+        let end = text.iter().position(|byte| matches!(byte, b'\r' | b'\n'));
+        let first_len = end.unwrap_or(text.len());
+        Some(LineFormat {
+            first_len,
+            line_len: NonZeroUsize::new(first_len)?,
+            is_crlf: text.get(first_len) == Some(&b'\r'),
+        })
+    }
+
+    /// Returns the length of a piece of `chars` characters with its line breaks, and the format of
+    /// the next piece.
+    pub(super) fn advance(self, chars: usize) -> (usize, LineFormat) {
+        let breaks = chars
+            .saturating_sub(self.first_len)
+            .div_ceil(self.line_len.get());
+        let first_len = self.first_len + breaks * self.line_len.get() - chars;
+        (
+            chars + breaks * self.line_break().len(),
+            LineFormat { first_len, ..self },
+        )
+    }
+
+    /// Decodes a piece; `None` if it is not canonical base64 in this format.
+    pub(super) fn decode(self, text: &[u8]) -> Option<Vec<u8>> {
+        let line_break = self.line_break();
+        let (first, rest) = text.split_at(self.first_len.min(text.len()));
+        let mut chars = Vec::with_capacity(text.len());
+        chars.extend_from_slice(first);
+        for line in rest.chunks(line_break.len() + self.line_len.get()) {
+            chars.extend_from_slice(line.strip_prefix(line_break)?);
+        }
+        BASE64.decode(chars).ok()
+    }
+
+    /// Appends the piece that decodes to `bytes`.
+    pub(super) fn encode(self, bytes: &[u8], text: &mut Vec<u8>) {
+        let chars = BASE64.encode(bytes).into_bytes();
+        let (first, rest) = chars.split_at(self.first_len.min(chars.len()));
+        text.extend_from_slice(first);
+        for line in rest.chunks(self.line_len.get()) {
+            if self.is_crlf {
+                text.push(b'\r');
+            }
+            text.push(b'\n');
+            text.extend_from_slice(line);
+        }
+    }
+
+    fn line_break(self) -> &'static [u8] {
+        if self.is_crlf { b"\r\n" } else { b"\n" }
+    }
+}

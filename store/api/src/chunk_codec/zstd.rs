@@ -1,0 +1,42 @@
+//! Single zstd frames (RFC 8878) of at most one chunk.
+
+use std::cell::RefCell;
+
+use mailrook_shard::BodyChunk;
+use zstd_safe::{CCtx, DCtx};
+
+use super::damaged;
+use crate::StoreError;
+
+/// Compression level of bodies. A change needs no feature level, but a part is shared only with
+/// parts that compressed to the same bytes.
+const ZSTD_LEVEL: i32 = 1;
+
+thread_local! {
+    // Reused, because a new context must allocate and clear its tables.
+    static COMPRESSOR: RefCell<CCtx<'static>> = RefCell::new(CCtx::create());
+    static DECOMPRESSOR: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
+}
+
+/// Returns `None` if the library cannot allocate memory.
+pub(super) fn compress(raw: &[u8]) -> Option<Vec<u8>> {
+    let mut frame = vec![0_u8; zstd_safe::compress_bound(raw.len())];
+    let len = COMPRESSOR
+        .with_borrow_mut(|context| context.compress(frame.as_mut_slice(), raw, ZSTD_LEVEL));
+    frame.truncate(len.ok()?);
+    // Memory budgets count a prepared message by its length.
+    frame.shrink_to_fit();
+    Some(frame)
+}
+
+pub(super) fn decompress(frame: &[u8]) -> Result<Vec<u8>, StoreError> {
+    let mut raw = match zstd_safe::get_frame_content_size(frame) {
+        Ok(Some(len)) if len <= BodyChunk::RAW_LEN as u64 => vec![0_u8; len as usize],
+        _ => return Err(damaged(&"invalid zstd frame header")),
+    };
+    // The library fails unless the content has the stated size.
+    DECOMPRESSOR
+        .with_borrow_mut(|context| context.decompress(raw.as_mut_slice(), frame))
+        .map_err(|code| damaged(&zstd_safe::get_error_name(code)))?;
+    Ok(raw)
+}
