@@ -25,7 +25,7 @@ use mailrook_cluster::{DataDirImport, GroupImport, ImportPosition, ImportStage, 
 use mailrook_kv::{
     ApplyError, KeySpace, KvError, KvWriteBatch, ReadView, ScanDirection, StateMachine, StateView,
 };
-use mailrook_mailbox::{ShardStateMachine, visit_chunk_keys};
+use mailrook_mailbox::{ShardStateMachine, mark_part_lost, visit_chunk_keys};
 use mailrook_store_api::{
     meta::{
         AccountRecord, MetaCommand, MetaQueryCall, MetaStateMachine, answer_query,
@@ -177,6 +177,7 @@ fn import_shard(
         damage.chunks = fill_bodies(group, source)?;
         if !damage.chunks.0.is_empty() {
             on_damage()?;
+            mark_lost_parts(group, &damage.chunks).map_err(write_error)?;
         }
         group.finish_records(position).map_err(write_error)?;
     }
@@ -338,6 +339,15 @@ fn fill_bodies(group: &GroupImport, source: &dyn GroupSource) -> Result<LostChun
         group.write(batch).map_err(write_error)?;
     }
     Ok(lost)
+}
+
+/// Removes the placeholders of parts, which later messages would otherwise share.
+fn mark_lost_parts(group: &GroupImport, lost: &LostChunks) -> Result<(), KvError> {
+    let mut batch = KvWriteBatch::default();
+    for key in &lost.0 {
+        group.read(|view| mark_part_lost(view, key, &mut batch))??;
+    }
+    group.write(batch)
 }
 
 /// Applies the logged commands after the snapshot, up to the first gap. For the directory, stops

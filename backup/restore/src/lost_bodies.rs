@@ -8,7 +8,7 @@ use std::collections::HashSet;
 
 use mailrook_admin_cli::CliError;
 use mailrook_kv::{KeySpace, ReadView, StateView};
-use mailrook_mailbox::{body_chunk_keys, kept_original_body};
+use mailrook_mailbox::{body_chunk_keys, body_part_keys, kept_original_body};
 use mailrook_store_api::{
     meta::AccountRecord,
     shard::{
@@ -30,7 +30,7 @@ use super::{
 /// Stored form of an empty chunk, which no real body contains.
 pub(super) const PLACEHOLDER: [u8; 1] = [1];
 
-/// Keys of a shard's body chunks that were lost and replaced by a placeholder.
+/// Keys of a shard's body chunks that were lost and replaced by a placeholder, and of lost parts.
 #[derive(Default)]
 pub(super) struct LostChunks(pub(super) HashSet<Vec<u8>>);
 
@@ -85,7 +85,9 @@ impl LostChunks {
     }
 
     fn is_lost(&self, view: &dyn ReadView, hash: &BlobHash) -> Result<bool, CliError> {
-        for key in body_chunk_keys(view, hash).map_err(refused)? {
+        let mut keys = body_chunk_keys(view, hash).map_err(refused)?;
+        keys.extend(body_part_keys(view, hash).map_err(refused)?);
+        for key in keys {
             // The log may have freed the body, and stored it again.
             if self.0.contains(&key)
                 && view

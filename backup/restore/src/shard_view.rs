@@ -1,17 +1,21 @@
 //! Read view of one account's part of a backed-up shard, for use by the state machine.
 
 use std::{
-    cell::RefCell,
-    collections::{BTreeMap, HashMap},
+    cell::{Cell, RefCell},
+    collections::{BTreeMap, HashMap, HashSet},
     ops::{Bound, ControlFlow},
 };
 
 use mailrook_admin_cli::CliError;
 use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, prefix_end};
-use mailrook_mailbox::is_cleanup_key;
+use mailrook_mailbox::{BODY_RECORDS, chunk_part_keys, is_cleanup_key, message_body_key};
 use mailrook_types::ShardId;
 
 use super::source::{GroupSource, ReadError, RecordVisitor};
+
+/// Number of single lookups of body records after which all of the account's are loaded in one scan.
+/// They are scattered over the shard, and each lookup costs several requests to the repository.
+const BODY_LOOKUPS_MAX: usize = 64;
 
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -58,8 +62,11 @@ pub(super) struct BackupView<'a> {
     source: &'a dyn GroupSource,
     shard: ShardId,
     loaded: LoadedRecords,
-    /// Prefetched bodies. Each is removed when it is read.
+    /// Prefetched chunks and parts.
     bodies: RefCell<HashMap<Vec<u8>, Vec<u8>>>,
+    /// Records of the account's bodies, once [`BODY_LOOKUPS_MAX`] is reached.
+    body_records: RefCell<Records>,
+    body_lookups: Cell<usize>,
     /// User-facing error of the last failed read.
     failure: RefCell<Option<CliError>>,
     /// Error of the last damaged record that was treated as absent.
@@ -73,6 +80,8 @@ impl<'a> BackupView<'a> {
             shard: loaded.shard,
             loaded,
             bodies: RefCell::default(),
+            body_records: RefCell::default(),
+            body_lookups: Cell::new(0),
             failure: RefCell::new(None),
             damage: RefCell::new(None),
         }
@@ -92,19 +101,57 @@ impl<'a> BackupView<'a> {
         Ok(())
     }
 
-    /// Drops prefetched bodies that were never read.
+    /// Drops the prefetched bodies.
     pub(super) fn forget_bodies(&self) {
         self.bodies.borrow_mut().clear();
     }
 
-    /// Prefetches a batch of body chunks. Returns for each key whether it exists.
+    /// Prefetches a batch of body chunks with their parts. Returns for each key whether it exists.
     pub(super) fn read_ahead(&self, keys: Vec<Vec<u8>>) -> Result<Vec<bool>, CliError> {
         let read = self.source.bodies(self.shard, &keys)?;
         let found = read.iter().map(Option::is_some).collect();
-        let read = keys.into_iter().zip(read);
+        let mut parts: Vec<Vec<u8>> = read
+            .iter()
+            .flatten()
+            .flat_map(|chunk| chunk_part_keys(chunk))
+            .collect();
+        parts.sort_unstable();
+        parts.dedup();
+        let read_parts = self.source.bodies(self.shard, &parts)?;
+        let read = keys
+            .into_iter()
+            .zip(read)
+            .chain(parts.into_iter().zip(read_parts));
         let read = read.filter_map(|(key, body)| Some((key, body?)));
         self.bodies.borrow_mut().extend(read);
         Ok(found)
+    }
+
+    fn load_body_records(&self) -> Result<(), KvError> {
+        let details = self.loaded.detail.iter();
+        let mut wanted: HashSet<Vec<u8>> = details
+            .filter_map(|(key, value)| message_body_key(key, value))
+            .collect();
+        let mut visit = |key: &[u8], value: &[u8]| {
+            if let Some(key) = wanted.take(key) {
+                self.body_records.borrow_mut().insert(key, value.to_vec());
+            }
+            match wanted.is_empty() {
+                true => ControlFlow::Break(()),
+                false => ControlFlow::Continue(()),
+            }
+        };
+        let end = prefix_end(BODY_RECORDS);
+        match self.source.visit_records(
+            self.shard,
+            KeySpace::Index,
+            (BODY_RECORDS, &end),
+            &mut visit,
+        ) {
+            // The records after the damage are looked up one by one.
+            Ok(()) | Err(ReadError::Damaged(_)) => Ok(()),
+            Err(ReadError::Failed(error)) => Err(self.failed(error)),
+        }
     }
 
     /// Builds the user-facing error for a failed call that read through this view.
@@ -137,8 +184,8 @@ impl ReadView for BackupView<'_> {
             return Ok(records.get(key).cloned());
         }
         if space == KeySpace::Body {
-            if let Some(body) = self.bodies.borrow_mut().remove(key) {
-                return Ok(Some(body));
+            if let Some(body) = self.bodies.borrow().get(key) {
+                return Ok(Some(body.clone()));
             }
             let found = self.source.bodies(self.shard, &[key.to_vec()]);
             let found = found.map_err(|error| self.failed(error))?;
@@ -146,6 +193,14 @@ impl ReadView for BackupView<'_> {
         }
         if is_cleanup_key(key) {
             return Ok(None);
+        }
+        if space == KeySpace::Index && key.starts_with(BODY_RECORDS) {
+            if self.body_lookups.replace(self.body_lookups.get() + 1) == BODY_LOOKUPS_MAX {
+                self.load_body_records()?;
+            }
+            if let Some(record) = self.body_records.borrow().get(key) {
+                return Ok(Some(record.clone()));
+            }
         }
         let end = [key, &[0]].concat();
         let mut found = None;

@@ -2,6 +2,7 @@
 
 mod damage;
 mod deletions;
+mod encodings;
 mod holds;
 mod timelines;
 
@@ -29,8 +30,9 @@ use mailrook_store_api::{
     },
     shard::{
         AccountAdminOperation, AccountCommand, AccountMoveCommand, AccountMoveStep,
-        AccountOperation, BodySource, DeliverCommand, DeliverCommandRecipient, MailboxRef,
-        MoveFencingToken, QuotaLimit, ShardAnswer, ShardCommand, ShardQuery, ShardReply,
+        AccountOperation, BodyChunk, BodySource, DeliverCommand, DeliverCommandRecipient,
+        MailboxRef, MoveFencingToken, QuotaLimit, ShardAnswer, ShardCommand, ShardQuery,
+        ShardReply,
     },
 };
 use mailrook_types::{
@@ -168,10 +170,19 @@ impl TestCluster {
     fn deliver(&mut self, to: &AccountRecord, text: &str) {
         let raw = format!("Subject: {text}\r\n\r\n{text}\r\n");
         let message = PreparedMessage::new(raw.as_bytes()).unwrap();
+        self.deliver_chunks(to, &message, message.chunks().to_vec());
+    }
+
+    fn deliver_chunks(
+        &mut self,
+        to: &AccountRecord,
+        message: &PreparedMessage,
+        chunks: Vec<BodyChunk>,
+    ) {
         let op = self.op();
         let command = DeliverCommand {
             op,
-            body: message.to_new_body(BodySource::Inline(message.chunks().to_vec())),
+            body: message.to_new_body(BodySource::Inline(chunks)),
             received: Timestamp(self.time_ms),
             key: None,
             recipients: vec![DeliverCommandRecipient {

@@ -1,11 +1,13 @@
 //! Reads one group's state, and writes it into the repository.
 
-use std::ops::ControlFlow;
+use std::{collections::HashSet, ops::ControlFlow};
 
 use mailrook_backup::{BackupWriter, GroupManifest, GroupPosition, GroupWriter};
 use mailrook_cluster::{ExportPosition, Node};
 use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection};
-use mailrook_mailbox::{message_chunk_key, visit_chunk_keys};
+use mailrook_mailbox::{
+    BODY_RECORDS, chunk_keys, chunk_part_keys, message_body_key, visit_chunk_keys,
+};
 use mailrook_types::ShardId;
 
 use super::{
@@ -70,16 +72,29 @@ fn write_group(
         // Without the directory no mail can be matched to an address.
         group.store_records_twice();
     }
+    // Bodies that the repository lacks, by the end of their hash. A collision only costs locality.
+    let mut new_bodies: HashSet<[u8; 8]> = HashSet::new();
     for space in [KeySpace::Index, KeySpace::Detail] {
         let mut new_texts = Vec::new();
         let mut write = |key: &[u8], value: &[u8]| -> Result<(), TaskError> {
             group.record(space, key, value)?;
             count(key.len() + value.len())?;
-            if space == KeySpace::Detail
-                && let Some(text) = message_chunk_key(key, value)
-                && !group.has_large_value(&text)
+            if shard != ShardId::META
+                && space == KeySpace::Index
+                && key.starts_with(BODY_RECORDS)
+                && chunk_keys(key, value)?
+                    .iter()
+                    .any(|chunk| !group.has_large_value(chunk))
             {
-                new_texts.push(text);
+                new_bodies.extend(key.last_chunk::<8>().copied());
+            }
+            if space == KeySpace::Detail
+                && let Some(body) = message_body_key(key, value)
+                && body
+                    .last_chunk::<8>()
+                    .is_some_and(|end| new_bodies.remove(end))
+            {
+                new_texts.push(body);
             }
             if new_texts.len() >= TEXTS_AT_A_TIME {
                 write_texts(state, &mut group, &mut new_texts, count)?;
@@ -107,14 +122,29 @@ fn write_group(
 fn write_texts(
     state: &dyn ReadView,
     group: &mut GroupWriter,
-    keys: &mut Vec<Vec<u8>>,
+    body_keys: &mut Vec<Vec<u8>>,
     count: ByteCounter<'_>,
 ) -> Result<(), TaskError> {
-    for key in keys.drain(..) {
-        // An uploaded body has a different key, and is written with the remaining chunks.
-        if let Some(text) = state.get(KeySpace::Body, &key)? {
-            group.store_ahead(&key, &text)?;
-            count(text.len())?;
+    // Returns the value if it was new. `write_chunks` reports a missing one.
+    let mut write = |key: &[u8]| -> Result<Option<Vec<u8>>, TaskError> {
+        if group.has_large_value(key) {
+            return Ok(None);
+        }
+        let value = state.get(KeySpace::Body, key)?;
+        if let Some(value) = &value {
+            group.store_ahead(key, value)?;
+            count(value.len())?;
+        }
+        Ok(value)
+    };
+    for body_key in body_keys.drain(..) {
+        let Some(record) = state.get(KeySpace::Index, &body_key)? else {
+            continue;
+        };
+        for chunk_key in chunk_keys(&body_key, &record)? {
+            for part_key in chunk_part_keys(&write(&chunk_key)?.unwrap_or_default()) {
+                write(&part_key)?;
+            }
         }
     }
     Ok(())

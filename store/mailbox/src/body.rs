@@ -12,33 +12,9 @@ use crate::{
     key::{self, ExpiringEntry},
     limits::{CHUNKS_MAX, UNREFERENCED_BODY_RETENTION, UPLOAD_RETENTION_MAX, millis},
     record::{BodyRecord, PRESENT, UploadRecord},
+    stored_chunk,
     transaction::{HandlerResult, WriteView},
 };
-
-/// Encodes a chunk: the bytes, followed by one byte for the codec, so that the codec byte can be
-/// stripped without copying.
-fn encode_chunk(chunk: &BodyChunk) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(chunk.bytes.len() + 1);
-    bytes.extend_from_slice(&chunk.bytes);
-    bytes.push(match chunk.codec {
-        BodyChunkCodec::Raw => 1,
-        BodyChunkCodec::Lz4 => 2,
-        BodyChunkCodec::Zstd => 3,
-        BodyChunkCodec::Split => 4,
-    });
-    bytes
-}
-
-fn decode_chunk(mut bytes: Vec<u8>) -> Result<BodyChunk, Damage> {
-    let codec = match bytes.pop() {
-        Some(1) => BodyChunkCodec::Raw,
-        Some(2) => BodyChunkCodec::Lz4,
-        Some(3) => BodyChunkCodec::Zstd,
-        Some(4) => BodyChunkCodec::Split,
-        _ => return Err(Damage("a chunk of a body has an unknown codec")),
-    };
-    Ok(BodyChunk { codec, bytes })
-}
 
 pub(crate) fn find(view: &dyn ReadView, hash: &BlobHash) -> Result<Option<BodyRecord>, KvError> {
     match view.get(KeySpace::Index, &key::body(hash))? {
@@ -57,19 +33,17 @@ pub(crate) fn chunks(
 ) -> Result<Option<Vec<BodyChunk>>, KvError> {
     // A legacy inline chunk is stored under the hash alone, and only if the body record exists.
     if (first, count) == (0, 1)
-        && let Some(stored) = view.get(KeySpace::Body, &key::chunk(hash, None, 0))?
+        && let Some(chunk) = stored_chunk::get(view, &key::chunk(hash, None, 0))?
     {
-        return Ok(Some(vec![decode_chunk(stored)?]));
+        return Ok(Some(vec![chunk]));
     }
     let Some(record) = find(view, hash)? else {
         return Ok(None);
     };
     let mut chunks = Vec::new();
     for number in first..first.saturating_add(count).min(record.chunks) {
-        let stored = view.get(KeySpace::Body, &record.chunk_key(hash, number))?;
-        chunks.push(decode_chunk(
-            stored.ok_or(Damage("a chunk of a body is missing"))?,
-        )?);
+        let chunk = stored_chunk::get(view, &record.chunk_key(hash, number))?;
+        chunks.push(chunk.ok_or(Damage("a chunk of a body is missing"))?);
     }
     Ok(Some(chunks))
 }
@@ -144,8 +118,8 @@ pub(crate) fn read_upload(
     let mut bytes = Vec::new();
     for number in 0..digests.len() as u32 {
         let key = key::chunk(&BlobHash([0; 32]), Some(id), number);
-        let stored = view.get(KeySpace::Body, &key)?;
-        let chunk = decode_chunk(stored.ok_or(Damage("a chunk of an upload is missing"))?)?;
+        let chunk = stored_chunk::get(view.as_read_view(), &key)?;
+        let chunk = chunk.ok_or(Damage("a chunk of an upload is missing"))?;
         if chunk.codec != BodyChunkCodec::Raw {
             return Err(CommandRefusal::BodyMissing.into());
         }
@@ -158,6 +132,7 @@ pub(crate) fn read_upload(
 /// accepted it.
 pub(crate) fn add_reference(
     view: &mut dyn WriteView,
+    now: i64,
     body: &NewMessageBody,
     messages: u64,
 ) -> Result<(), KvError> {
@@ -177,7 +152,7 @@ pub(crate) fn add_reference(
             record.refs += messages;
             record
         }
-        None => store(view, body, messages)?,
+        None => store(view, now, body, messages)?,
     };
     view.put(KeySpace::Index, key::body(&body.hash), record.encode());
     Ok(())
@@ -186,6 +161,7 @@ pub(crate) fn add_reference(
 /// Stores the inline chunks of a new body, or assigns its uploaded chunks to it.
 fn store(
     view: &mut dyn WriteView,
+    now: i64,
     body: &NewMessageBody,
     refs: u64,
 ) -> Result<BodyRecord, KvError> {
@@ -202,7 +178,7 @@ fn store(
             record.encoding = encoding_digest(chunks);
             for (number, chunk) in (0..).zip(chunks) {
                 let key = record.chunk_key(&body.hash, number);
-                view.put(KeySpace::Body, key, encode_chunk(chunk));
+                stored_chunk::put(view, now, key, chunk)?;
             }
         }
         BodySource::Uploaded { digests, .. } if digests.is_empty() => {}
@@ -260,15 +236,19 @@ pub(crate) fn release_reference(
 }
 
 /// Deletes a body without references. Returns the number of its chunks.
-pub(crate) fn remove(view: &mut dyn WriteView, hash: &BlobHash, record: &BodyRecord) -> u32 {
+pub(crate) fn remove(
+    view: &mut dyn WriteView,
+    hash: &BlobHash,
+    record: &BodyRecord,
+) -> Result<u32, KvError> {
     for chunk in 0..record.chunks {
-        view.delete(KeySpace::Body, record.chunk_key(hash, chunk));
+        stored_chunk::delete(view, record.chunk_key(hash, chunk))?;
     }
     if let Some(upload) = record.place {
         view.delete(KeySpace::Index, key::upload(upload));
     }
     view.delete(KeySpace::Index, key::body(hash));
-    record.chunks
+    Ok(record.chunks)
 }
 
 /// Stores one chunk of an upload.
@@ -311,7 +291,10 @@ pub(crate) fn store_upload_chunk(
     let digest = blake3::hash(&sent.chunk.bytes);
     view.put(KeySpace::Index, digest_key, digest.as_bytes().to_vec());
     let chunk_key = key::chunk(&BlobHash([0; 32]), Some(id), sent.index);
-    view.put(KeySpace::Body, chunk_key, encode_chunk(&sent.chunk));
+    if !is_new {
+        stored_chunk::delete(view, chunk_key.clone())?;
+    }
+    stored_chunk::put(view, now, chunk_key, &sent.chunk)?;
     let record = UploadRecord::Open {
         expires_ms,
         chunks: known + u32::from(is_new),
@@ -325,10 +308,7 @@ pub(crate) fn store_upload_chunk(
 pub(crate) fn drop_upload(view: &mut dyn WriteView, id: UploadId) -> Result<u32, KvError> {
     let chunks = forget_upload(view, id)?;
     for chunk in &chunks {
-        view.delete(
-            KeySpace::Body,
-            key::chunk(&BlobHash([0; 32]), Some(id), *chunk),
-        );
+        stored_chunk::delete(view, key::chunk(&BlobHash([0; 32]), Some(id), *chunk))?;
     }
     Ok(chunks.len() as u32)
 }
@@ -438,6 +418,24 @@ mod tests {
         assert!(
             matches!(chunks(&world, 1), ShardAnswer::Chunks(chunks) if chunks[0].bytes == b"two")
         );
+    }
+
+    #[test]
+    fn repeated_chunk_of_an_abandoned_upload_leaks_no_part() {
+        let mut world = World::new();
+        let before = world.pairs();
+        for parts in [["a", "b"], ["a", "b"], ["b", "c"]] {
+            let expires = Timestamp(world.now + 60_000);
+            world.apply(&ShardCommand::Upload(UploadChunkCommand {
+                upload: UPLOAD,
+                index: 0,
+                expires,
+                chunk: split_chunk(&parts),
+            }));
+        }
+        world.now += 60_001;
+        world.apply(&ShardCommand::Tick);
+        assert_eq!(world.pairs(), before);
     }
 
     #[test]

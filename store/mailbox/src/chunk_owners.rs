@@ -11,8 +11,9 @@ use mailrook_types::{AccountId, BlobHash, MailboxId, UploadId};
 use crate::{
     field_reader::Damage,
     key::{self, account_table},
+    part::PartList,
     record::{IndexRecord, MessageRecord, NameRecord, UploadRecord},
-    scan::{all_key_values, continue_if, first_keys, scan_prefix},
+    scan::{all_key_values, continue_if, first_keys, scan, scan_prefix},
 };
 
 /// Message whose body contains one of the chunks that were looked up.
@@ -26,8 +27,8 @@ pub struct ChunkOwner {
     pub uid: u32,
 }
 
-/// Finds up to `limit` messages in mailboxes whose bodies contain any of the chunks. Reads the
-/// record of every message in the shard, but no chunks.
+/// Finds up to `limit` messages in mailboxes whose bodies contain any of the chunks or parts.
+/// Reads the record of every message in the shard, but no chunks.
 ///
 /// # Errors
 /// Reading fails, or a record is damaged.
@@ -36,8 +37,9 @@ pub fn find_chunk_owners(
     chunk_keys: &[Vec<u8>],
     limit: usize,
 ) -> Result<Vec<ChunkOwner>, KvError> {
-    let mut hashes = Vec::new();
-    for chunk_key in chunk_keys {
+    let mut hashes = BTreeSet::new();
+    let with_parts = chunks_with_parts(view, chunk_keys)?;
+    for chunk_key in chunk_keys.iter().chain(&with_parts) {
         hashes.extend(body_of_chunk(view, chunk_key)?);
     }
     let mut owners = Vec::new();
@@ -56,6 +58,24 @@ pub fn find_chunk_owners(
         start = prefix_end(&key::account_prefix(account));
     }
     Ok(owners)
+}
+
+/// Returns the keys of the chunks that reference any of the parts among `keys`.
+fn chunks_with_parts(view: &dyn ReadView, keys: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, KvError> {
+    let digests: BTreeSet<&[u8]> = keys
+        .iter()
+        .filter_map(|part| part.strip_prefix(&[key::PART]))
+        .collect();
+    let mut chunks = Vec::new();
+    let (start, end) = ([key::CHUNK_BY_HASH], [key::PART]);
+    scan(view, KeySpace::Index, &start, &end, |chunk_key, value| {
+        let listed = PartList::decode(value)?.digests;
+        if listed.iter().any(|digest| digests.contains(&digest[..])) {
+            chunks.push(chunk_key.to_vec());
+        }
+        Ok(continue_if(!digests.is_empty()))
+    })?;
+    Ok(chunks)
 }
 
 /// Returns the body that a chunk belongs to; `None` for a chunk of an unfinished upload.
@@ -80,7 +100,7 @@ fn body_of_chunk(view: &dyn ReadView, chunk_key: &[u8]) -> Result<Option<BlobHas
 fn messages_with_bodies(
     view: &dyn ReadView,
     account: AccountId,
-    hashes: &[BlobHash],
+    hashes: &BTreeSet<BlobHash>,
 ) -> Result<BTreeSet<u64>, KvError> {
     let prefix = key::account_table_prefix(account, account_table::MESSAGE);
     let mut messages = BTreeSet::new();

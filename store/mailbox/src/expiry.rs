@@ -166,7 +166,7 @@ fn expire(tx: &mut ShardTransaction<'_>, expiring: &ExpiringEntry) -> Result<u32
         | ExpiringEntry::Delivery(..)
         | ExpiringEntry::Maildrop(_) => expire_of_account(tx, expiring).map(|()| 0),
         ExpiringEntry::Body(hash) => match body::find(tx.view.as_read_view(), hash)? {
-            Some(record) if record.refs == 0 => Ok(body::remove(tx.view, hash, &record)),
+            Some(record) if record.refs == 0 => body::remove(tx.view, hash, &record),
             _ => Ok(0),
         },
         ExpiringEntry::Upload(upload) => body::drop_upload(tx.view, *upload),

@@ -7,17 +7,20 @@ use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection};
 use mailrook_types::{BlobHash, UploadId};
 
 use crate::{
-    BodyChunk,
     field_reader::Damage,
-    key::{self, ACCOUNT, BODY, UPLOAD, detail_table},
+    key::{self, ACCOUNT, BODY, PART, UPLOAD, detail_table},
+    part::{self, PartRecord},
     record::{BodyRecord, DetailRecord},
 };
 
+/// Prefix of the keys of all body records, in [`KeySpace::Index`].
+pub const BODY_RECORDS: &[u8] = &[BODY];
+
 /// Calls `visit` with the key in [`KeySpace::Body`] of each chunk of a body or an unfinished
-/// upload, until `visit` breaks.
+/// upload, and of each part, until `visit` breaks.
 ///
-/// The content under a key never changes: bodies are keyed by their hash, and uploads by a random
-/// ID. The chunks of one body are visited in order.
+/// The content under a key never changes: bodies are keyed by their hash and encoding, uploads by a
+/// random ID, and parts by their digest. The chunks of one body are visited in order.
 ///
 /// # Errors
 /// Reading fails, or a record is damaged.
@@ -26,7 +29,7 @@ pub fn visit_chunk_keys(
     visit: &mut dyn FnMut(&[u8]) -> ControlFlow<()>,
 ) -> Result<(), KvError> {
     let mut damage: Option<KvError> = None;
-    let (start, end) = ([BODY], [UPLOAD + 1]);
+    let (start, end) = ([BODY], [PART + 1]);
     view.scan(
         KeySpace::Index,
         &start,
@@ -43,10 +46,9 @@ pub fn visit_chunk_keys(
     damage.map_or(Ok(()), Err)
 }
 
-/// Returns the [`KeySpace::Body`] key of a message's text, given the message's record in
-/// [`KeySpace::Detail`]. `None` for other records, and for bodies of several chunks. If the body
-/// was uploaded, nothing is stored under that key.
-pub fn message_chunk_key(key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
+/// Returns the key of a message's body record, given the message's record in [`KeySpace::Detail`].
+/// `None` for other records.
+pub fn message_body_key(key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
     let [ACCOUNT, rest @ ..] = key else {
         return None;
     };
@@ -55,8 +57,7 @@ pub fn message_chunk_key(key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
     }
     // Damage is reported by the code that actually reads the record.
     let record = DetailRecord::decode(value).ok()?;
-    let has_one = (1..=BodyChunk::RAW_LEN).contains(&(record.body_size as usize));
-    has_one.then(|| key::chunk(&record.hash, None, 0))
+    Some(key::body(&record.hash))
 }
 
 /// Keys in [`KeySpace::Body`] of a body's chunks; none if there is no such body.
@@ -71,8 +72,23 @@ pub fn body_chunk_keys(view: &dyn ReadView, hash: &BlobHash) -> Result<Vec<Vec<u
     }
 }
 
-/// Returns the keys of the chunks that a body record or an upload record references.
-pub(crate) fn chunk_keys(key: &[u8], value: &[u8]) -> Result<Vec<Vec<u8>>, KvError> {
+/// Keys in [`KeySpace::Body`] of the parts that a body's chunks reference.
+///
+/// # Errors
+/// Reading fails, or a record is damaged.
+pub fn body_part_keys(view: &dyn ReadView, hash: &BlobHash) -> Result<Vec<Vec<u8>>, KvError> {
+    let mut keys = Vec::new();
+    for chunk_key in body_chunk_keys(view, hash)? {
+        keys.extend(part::listed_keys(view, &chunk_key)?);
+    }
+    Ok(keys)
+}
+
+/// Returns the keys in [`KeySpace::Body`] that the record of a body, an upload or a part owns.
+///
+/// # Errors
+/// The record is damaged.
+pub fn chunk_keys(key: &[u8], value: &[u8]) -> Result<Vec<Vec<u8>>, KvError> {
     const ID_LEN: usize = size_of::<u128>();
     match key {
         [BODY, hash @ ..] => {
@@ -93,6 +109,10 @@ pub(crate) fn chunk_keys(key: &[u8], value: &[u8]) -> Result<Vec<Vec<u8>>, KvErr
             let chunk = key::last_u32(key)?;
             Ok(vec![key::chunk(&BlobHash([0; 32]), Some(upload), chunk)])
         }
+        [PART, ..] => {
+            let written_ms = PartRecord::decode(value)?.written_ms;
+            Ok(Vec::from_iter(written_ms.map(|_| key.to_vec())))
+        }
         _ => Ok(Vec::new()),
     }
 }
@@ -106,7 +126,7 @@ mod tests {
 
     use crate::{
         AccountOperation, BodyChunk, BodyChunkCodec, BodySource, MailboxRef, ShardCommand,
-        UploadChunkCommand, message_chunk_key, testing::*, visit_chunk_keys,
+        UploadChunkCommand, message_body_key, testing::*, visit_chunk_keys,
     };
 
     fn chunk(text: &[u8]) -> BodyChunk {
@@ -145,6 +165,7 @@ mod tests {
         };
         world.change(AccountOperation::Append(large)).unwrap();
         upload(&mut world, 8, &[b"unfinished"]);
+        world.append_chunk(200, split_chunk(&["logo", "file", "logo"]));
 
         let snapshot = world.store.snapshot();
         let mut stored = BTreeSet::new();
@@ -163,7 +184,7 @@ mod tests {
             .unwrap();
         let mut of_messages = BTreeSet::new();
         let mut add = |key: &[u8], value: &[u8]| {
-            of_messages.extend(message_chunk_key(key, value));
+            of_messages.extend(message_body_key(key, value));
             ControlFlow::Continue(())
         };
         snapshot
@@ -175,8 +196,8 @@ mod tests {
                 &mut add,
             )
             .unwrap();
-        // All but the large one.
-        assert!(of_messages.len() > 1 && of_messages.is_subset(&stored));
+        let exists = |key: &Vec<u8>| snapshot.get(KeySpace::Index, key).unwrap().is_some();
+        assert!(of_messages.len() > 1 && of_messages.iter().all(exists));
         let mut named = Vec::new();
         visit_chunk_keys(&snapshot, &mut |key| {
             named.push(key.to_vec());

@@ -51,6 +51,10 @@
 //! | Body | `22` hash chunk | chunk of a body that came with its command |
 //! | Body | `22` hash chunk encoding | the same, with a codec of feature level 14 |
 //! | Body | `23` upload chunk | chunk of a body that was uploaded |
+//! | Index | key of a chunk | parts that the chunk references; missing if there are none |
+//! | Index | `24` digest | part of an attachment: references, size |
+//! | Body | `24` digest | its bytes |
+//! | Index | `25` | total size of the attachments; missing if there are none |
 //! | Index | `30` slot table key | entry of a cluster-wide table |
 //! | Index | `31` client sequence | cached replies to table changes |
 //! | Index | `32` slot | state of the slot after its last move; missing if it never moved |
@@ -76,6 +80,8 @@ pub(crate) const BODY: u8 = 0x20;
 pub(crate) const UPLOAD: u8 = 0x21;
 pub(crate) const CHUNK_BY_HASH: u8 = 0x22;
 pub(crate) const CHUNK_BY_UPLOAD: u8 = 0x23;
+pub(crate) const PART: u8 = 0x24;
+pub(crate) const ATTACHMENT_USAGE: u8 = 0x25;
 pub(crate) const TABLE: u8 = 0x30;
 pub(crate) const TABLE_CACHED_REPLIES: u8 = 0x31;
 pub(crate) const SLOT: u8 = 0x32;
@@ -400,6 +406,11 @@ pub(crate) fn chunk(hash: &BlobHash, place: Option<UploadId>, chunk: u32) -> Vec
     }
     .u32(chunk)
     .0
+}
+
+/// Key of a part's record in the index space, and of its bytes in the body space.
+pub(crate) fn part(digest: &[u8]) -> Vec<u8> {
+    KeyBuilder::new(PART).with(digest).0
 }
 
 pub(crate) fn table_entry(slot: u16, table: SharedTableId, key: &[u8]) -> Vec<u8> {

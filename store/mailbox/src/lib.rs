@@ -30,6 +30,7 @@ mod mailbox_names;
 mod mailbox_reader;
 mod maildrop_lock;
 mod message;
+mod part;
 mod purge;
 mod query_handler;
 mod queue;
@@ -39,6 +40,7 @@ mod reply_cache;
 mod scan;
 mod sieve_records;
 mod state_machine;
+mod stored_chunk;
 mod table_slots;
 #[cfg(test)]
 mod testing;
@@ -53,11 +55,15 @@ pub use chunk_owners::{ChunkOwner, find_chunk_owners};
 pub use digest::{account_digest, shard_digest};
 pub use digest_check::check_account_digests;
 pub use expiry::{has_bodies_to_free, has_overdue_cleanup};
-pub use export::{body_chunk_keys, message_chunk_key, visit_chunk_keys};
+pub use export::{
+    BODY_RECORDS, body_chunk_keys, body_part_keys, chunk_keys, message_body_key, visit_chunk_keys,
+};
 pub use mailrook_shard::*;
+pub use part::{AttachmentUsage, attachment_usage, mark_part_lost};
 pub use query_handler::{NoOpCheck, execute_query};
 pub use queue::edit::kept_original_body;
 pub use replay::{
     AccountReplay, account_keys, begin_partial_replay, is_cleanup_key, single_chunk_key,
 };
 pub use state_machine::ShardStateMachine;
+pub use stored_chunk::chunk_part_keys;

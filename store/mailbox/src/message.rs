@@ -31,7 +31,7 @@ pub(crate) fn create(
     prefix: &[u8],
     place: (MailboxId, u32),
 ) -> Result<u64, KvError> {
-    body::add_reference(account.view, body, 1)?;
+    body::add_reference(account.view, account.now, body, 1)?;
     let thread_keys = read_thread_keys(&body.detail);
     if thread_keys.is_some() {
         emails::begin_if_new(account);

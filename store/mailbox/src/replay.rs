@@ -27,7 +27,7 @@ pub fn account_keys(account: AccountId) -> Vec<u8> {
     key::account_prefix(account)
 }
 
-/// Key in [`KeySpace::Body`] of a single-chunk body that was sent inline, as most bodies are.
+/// Key in [`KeySpace::Body`] of a single-chunk body that was sent inline, with a legacy codec.
 pub fn single_chunk_key(hash: &BlobHash) -> Vec<u8> {
     key::chunk(hash, None, 0)
 }

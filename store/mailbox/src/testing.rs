@@ -18,7 +18,7 @@ use crate::{
     MailboxRef, MailboxStatus, MaildropLockAction, MaildropLockCommand, MaildropLockHolder,
     MaildropLockReply, MessageIndexEntry, MoveFencingToken, NewMailbox, NewMessage, NewMessageBody,
     QuotaLimit, ShardAnswer, ShardCommand, ShardQuery, ShardReply, ShardStateMachine,
-    SlotMoveCommand, SlotMoveReply, SlotMoveStep, check_invariants, execute_query, key,
+    SlotMoveCommand, SlotMoveReply, SlotMoveStep, SplitChunk, check_invariants, execute_query, key,
     record::{BlockRecord, MailboxRecord, Skips},
     uid_bitmap::{BLOCK_LEN, block_of},
 };
@@ -165,6 +165,18 @@ impl World {
             "after {command:?}"
         );
         ShardReply::decode(&applied.reply).unwrap()
+    }
+
+    /// Appends the body with this number to INBOX, encoded as `chunk`.
+    pub(crate) fn append_chunk(&mut self, number: u8, chunk: BodyChunk) {
+        let mut operation = append(MailboxRef::Id(INBOX), 1);
+        if let AccountOperation::Append(batch) = &mut operation {
+            batch.messages[0].body = NewMessageBody {
+                source: BodySource::Inline(vec![chunk]),
+                ..body(number)
+            };
+        }
+        self.change(operation).unwrap();
     }
 
     /// Executes a step of a slot move.
@@ -399,6 +411,18 @@ pub(crate) fn holder(client: u64, session: u64) -> MaildropLockHolder {
     MaildropLockHolder {
         client: StoreClientId(client),
         session,
+    }
+}
+
+pub(crate) fn split_chunk(parts: &[&str]) -> BodyChunk {
+    let split = SplitChunk {
+        base64_len: 50,
+        layout: b"text",
+        parts: parts.iter().map(|part| part.as_bytes()).collect(),
+    };
+    BodyChunk {
+        codec: BodyChunkCodec::Split,
+        bytes: split.encode(),
     }
 }
 

@@ -6,7 +6,7 @@ use mailrook_admin_cli::CliError;
 use mailrook_backup::{BackupTarget, Identity};
 use mailrook_cluster::{DataDirImport, ImportPosition, import_folder};
 use mailrook_kv::{KeySpace, prefix_end};
-use mailrook_mailbox::{account_keys, check_invariants, single_chunk_key};
+use mailrook_mailbox::{account_keys, body_part_keys, check_invariants, single_chunk_key};
 use mailrook_store_api::{
     PreparedMessage,
     meta::{AccountRecord, MetaCommand},
@@ -18,7 +18,7 @@ use mailrook_store_api::{
 };
 use mailrook_types::{AccountId, ShardId, Timestamp, Uid};
 
-use super::{TWO, TestCluster, store_backup};
+use super::{TWO, TestCluster, encodings::with_attachment, store_backup};
 use crate::{
     account_state::{AccountState, DirectoryState},
     cluster_import::import_cluster,
@@ -260,6 +260,43 @@ fn damaged_body_costs_one_message() {
         "{losses}"
     );
     assert_eq!(losses.matches("message in").count(), 1, "{losses}");
+}
+
+#[test]
+fn damaged_part_costs_its_messages_unless_the_log_has_it_again() {
+    for (later, expected) in [
+        (None, ["a1 a2 a3 a4", "b1 b2 b3 b4"]),
+        (Some("a6"), ["a1 a2 a3 a4 a5 a6", "b1 b2 b3 b4 b5"]),
+    ] {
+        let (mut cluster, accounts) = two_accounts();
+        let prepare = |subject: &str| PreparedMessage::new(&with_attachment(subject)).unwrap();
+        for (to, message) in accounts.iter().zip([prepare("a5"), prepare("b5")]) {
+            cluster.deliver_chunks(to, &message, message.chunks().to_vec());
+        }
+        cluster.back_up();
+        if let Some(message) = later.map(prepare) {
+            cluster.deliver_chunks(&accounts[0], &message, message.chunks().to_vec());
+        }
+        let snapshot = &cluster.groups[&accounts[0].shard].backup.0;
+        let part = body_part_keys(snapshot, &prepare("a5").hash())
+            .unwrap()
+            .remove(0);
+        let source = with_damage(cluster, Damage::Body(part));
+
+        let dir = tempfile::tempdir().unwrap();
+        let store = dir.path().join("store");
+        let import = DataDirImport::open(&import_folder(&store), &source.shards(), "").unwrap();
+        let losses = import_cluster(&import, &source, &|_| {}, &|| Ok(())).unwrap();
+        assert_eq!(losses.text().contains("message in"), later.is_none());
+        let shard = import.group(accounts[0].shard).unwrap();
+        let violations = shard.read(|view| check_invariants(view).unwrap()).unwrap();
+        assert_eq!(violations, Vec::<String>::new());
+        for (record, expected) in accounts.iter().zip(expected) {
+            let read = shard.read(|view| listing(&AccountState::of_view(view, record.id)));
+            assert_eq!(read.unwrap().unwrap(), expected);
+        }
+        import.finish(&store).unwrap();
+    }
 }
 
 #[test]

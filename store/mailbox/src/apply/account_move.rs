@@ -400,7 +400,7 @@ fn install_message(
     key: &[u8],
     message: &MovedMessageDetail,
 ) -> Result<(), KvError> {
-    body::add_reference(account.view, &to_new_body(message), 1)?;
+    body::add_reference(account.view, account.now, &to_new_body(message), 1)?;
     let id = id_of_message(key)?;
     for (part, bytes) in [
         (detail_table::DETAIL, &message.detail),

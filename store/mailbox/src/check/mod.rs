@@ -7,6 +7,7 @@ mod account;
 mod contacts;
 mod emails;
 mod mailbox;
+mod parts;
 mod queue;
 mod shared;
 mod sieve;

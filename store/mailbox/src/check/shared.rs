@@ -15,7 +15,7 @@ use crate::{
         UploadRecord,
     },
     scan::{KeyValue, all_key_values, scan},
-    slot_of_table_key,
+    slot_of_table_key, stored_chunk,
 };
 
 pub(super) fn check(check: &mut InvariantCheck<'_>) -> Result<(), KvError> {
@@ -30,6 +30,7 @@ pub(super) fn check(check: &mut InvariantCheck<'_>) -> Result<(), KvError> {
             Ok(std::ops::ControlFlow::Continue(()))
         },
     )?;
+    super::parts::check(check, &mut chunks)?;
     check_bodies(check, &mut chunks)?;
     check_uploads(check, &mut chunks)?;
     check.expect(chunks.is_empty(), || {
@@ -104,13 +105,9 @@ fn check_uploads(
         let number = key::last_u32(key)?;
         let chunk_key = key::chunk(&BlobHash([0; 32]), Some(id), number);
         chunks.remove(&chunk_key);
-        let stored = check.view.get(KeySpace::Body, &chunk_key)?;
-        let same = stored.is_some_and(|chunk| {
-            // The codec follows the bytes.
-            chunk
-                .split_last()
-                .is_some_and(|(_, bytes)| blake3::hash(bytes).as_bytes() == value.as_slice())
-        });
+        let stored = stored_chunk::get(check.view, &chunk_key)?;
+        let same =
+            stored.is_some_and(|chunk| blake3::hash(&chunk.bytes).as_bytes() == value.as_slice());
         check.expect(same, || {
             format!("{id:?} chunk {number} does not match its digest")
         });

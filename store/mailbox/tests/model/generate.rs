@@ -7,7 +7,7 @@ use mailrook_mailbox::{
     DeliverCommandRecipient, DeliveryAckConfirmation, DeliveryOutcome, MailboxRef,
     MaildropLockAction, MaildropLockCommand, MaildropLockHolder, MovedTableEntry, NewMailbox,
     NewMessage, NewMessageBody, QuotaLimit, ShardCommand, ShardReply, SharedTableCommand,
-    SharedTableId, SharedTableOp, SlotMoveCommand, SlotMoveStep, UploadChunkCommand,
+    SharedTableId, SharedTableOp, SlotMoveCommand, SlotMoveStep, SplitChunk, UploadChunkCommand,
     slot_of_table_key,
 };
 use mailrook_types::{
@@ -152,11 +152,22 @@ impl Dice<'_> {
     }
 }
 
-/// Chunks of one of the bodies. The larger ones have two.
+/// Chunks of one of the bodies. The larger ones have two. Parts repeat between bodies, between the
+/// chunks of a body, and within a chunk.
 pub fn chunks(number: u8) -> Vec<BodyChunk> {
-    let chunk = |at: u8| BodyChunk {
-        codec: BodyChunkCodec::Lz4,
-        bytes: vec![number, at, 7],
+    let chunk = |at: u8| {
+        let own = [number, at, 7];
+        let split = SplitChunk {
+            base64_len: 90,
+            layout: &own,
+            parts: vec![&own[2..], &own[..1], &own[1..], &own[2..]],
+        };
+        let (codec, bytes) = match number {
+            1 => (BodyChunkCodec::Lz4, own.to_vec()),
+            2 => (BodyChunkCodec::Zstd, own.to_vec()),
+            _ => (BodyChunkCodec::Split, split.encode()),
+        };
+        BodyChunk { codec, bytes }
     };
     let count = size(number).div_ceil(BodyChunk::RAW_LEN as u32) as u8;
     (0..count).map(chunk).collect()

@@ -628,3 +628,45 @@ fn uidls_and_the_migration_fence_move_with_the_account() {
         Err(CommandRefusal::AccountMigrating)
     );
 }
+
+/// The target still has one of the messages in the legacy encoding.
+#[test]
+fn moved_messages_keep_their_parts_and_leave_none_behind() {
+    use mailrook_kv::KvStore;
+
+    let stored_bytes = |world: &World| {
+        crate::attachment_usage(&world.store.snapshot())
+            .unwrap()
+            .stored_bytes
+    };
+    let read = |world: &World, number: u8| world.ask(&ShardQuery::Bodies(vec![body(number).hash]));
+    let expire = |world: &mut World| {
+        for _ in 0..3 {
+            world.now += 3_700_000;
+            world.apply(&ShardCommand::Tick);
+        }
+    };
+    let (mut one, mut two) = (World::new(), World::empty());
+    one.append(1);
+    let legacy = read(&one, 0);
+    carry_out(&mut one, &mut two, FIRST);
+    two.change(remove("1")).unwrap();
+    expire(&mut two);
+    two.append_chunk(0, split_chunk(&["logo", "file"]));
+    two.append_chunk(1, split_chunk(&["logo"]));
+    assert_eq!(stored_bytes(&two), 8);
+    let split = read(&two, 1);
+
+    carry_out(
+        &mut two,
+        &mut one,
+        MoveFencingToken {
+            move_id: 2,
+            ..FIRST
+        },
+    );
+    expire(&mut one);
+    expire(&mut two);
+    assert_eq!((read(&one, 0), read(&one, 1)), (legacy, split));
+    assert_eq!((stored_bytes(&one), stored_bytes(&two)), (4, 0));
+}

@@ -223,7 +223,7 @@ pub(super) fn write_message(
     new: &NewQueuedMessage,
     jobs: Vec<NewDeliveryJob>,
 ) -> Result<(QueuedMessageId, Vec<DeliveryJobId>), KvError> {
-    body::add_reference(queue.view, &new.body, 1)?;
+    body::add_reference(queue.view, queue.now, &new.body, 1)?;
     let mut envelope = new.envelope.clone();
     envelope.custody.keeps_original = false;
     let message = queue.add_message(&QueuedMessageRecord {

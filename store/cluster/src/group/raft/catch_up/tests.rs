@@ -1,5 +1,7 @@
 //! Tests of the reconciliation between two stores in memory.
 
+mod encodings;
+
 use std::{
     collections::BTreeMap,
     io,

@@ -1,0 +1,214 @@
+//! Parts of attachments, stored once per shard under the BLAKE3 digest of their bytes.
+//!
+//! A part is referenced by chunks, of bodies and of unfinished uploads, and is deleted with the last
+//! of them. Counting reads only the index, so a damaged blob cannot stop a command.
+
+use std::time::Duration;
+
+use mailrook_kv::{KeySpace, KvError, KvWriteBatch, ReadView};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    SplitChunk, field_reader::Damage, key, limits::millis, record::versioned,
+    transaction::WriteView,
+};
+
+/// Age at which a part is written again when it gains a reference. Otherwise new mail would inherit
+/// unnoticed damage to a years-old blob, which a single node cannot repair.
+const REWRITE_AFTER: Duration = Duration::from_secs(86_400);
+
+/// Size of the attachments that are stored as parts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AttachmentUsage {
+    /// Size in base64, counted once for each distinct message.
+    pub base64_bytes: u64,
+    /// Size of the stored parts.
+    pub stored_bytes: u64,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct PartRecord {
+    /// Number of occurrences in all [`PartList`]s.
+    pub refs: u64,
+    pub len: u64,
+    /// Log time of the last write of the bytes; `None` if a damaged backup lacked them.
+    pub written_ms: Option<i64>,
+}
+
+/// Parts of one chunk.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct PartList {
+    pub base64_len: u32,
+    pub digests: Vec<[u8; 32]>,
+}
+
+versioned!(AttachmentUsage, PartList, PartRecord);
+
+/// Reads the size of a shard's attachments, in constant time.
+///
+/// # Errors
+/// Reading fails, or the record is damaged.
+pub fn attachment_usage(view: &dyn ReadView) -> Result<AttachmentUsage, KvError> {
+    match view.get(KeySpace::Index, &[key::ATTACHMENT_USAGE])? {
+        Some(bytes) => Ok(AttachmentUsage::decode(&bytes)?),
+        None => Ok(AttachmentUsage::default()),
+    }
+}
+
+/// Records that a restored shard lacks the value of `key` in [`KeySpace::Body`], so that the next
+/// message with this part stores it again. Does nothing unless the key is a part's.
+///
+/// # Errors
+/// Reading fails, or the record is damaged.
+pub fn mark_part_lost(
+    view: &dyn ReadView,
+    key: &[u8],
+    batch: &mut KvWriteBatch,
+) -> Result<(), KvError> {
+    if key.first() == Some(&key::PART)
+        && let Some(mut record) = find(view, key)?
+    {
+        record.written_ms = None;
+        batch.put(KeySpace::Index, key.to_vec(), record.encode());
+        batch.delete(KeySpace::Body, key.to_vec());
+    }
+    Ok(())
+}
+
+/// References the parts of a new chunk, and stores those that are new. Returns their digests.
+pub(crate) fn add_references(
+    view: &mut dyn WriteView,
+    now: i64,
+    chunk_key: &[u8],
+    chunk: &SplitChunk<'_>,
+) -> Result<Vec<[u8; 32]>, KvError> {
+    let mut usage = attachment_usage(view.as_read_view())?;
+    usage.base64_bytes += u64::from(chunk.base64_len);
+    let recent = now.saturating_sub(millis(REWRITE_AFTER))..=now;
+    let mut digests = Vec::with_capacity(chunk.parts.len());
+    for bytes in &chunk.parts {
+        let digest = *blake3::hash(bytes).as_bytes();
+        let key = key::part(&digest);
+        let mut record = find(view.as_read_view(), &key)?.unwrap_or_default();
+        if record.refs == 0 {
+            record.len = bytes.len() as u64;
+            usage.stored_bytes += record.len;
+        }
+        record.refs += 1;
+        if record.written_ms.is_none_or(|time| !recent.contains(&time)) {
+            record.written_ms = Some(now);
+            view.put(KeySpace::Body, key.clone(), bytes.to_vec());
+        }
+        view.put(KeySpace::Index, key, record.encode());
+        digests.push(digest);
+    }
+    let list = PartList {
+        base64_len: chunk.base64_len,
+        digests,
+    };
+    view.put(KeySpace::Index, chunk_key.to_vec(), list.encode());
+    write_usage(view, usage);
+    Ok(list.digests)
+}
+
+/// Removes the references of a chunk, if it has any.
+pub(crate) fn release_references(
+    view: &mut dyn WriteView,
+    chunk_key: &[u8],
+) -> Result<(), KvError> {
+    let Some(list) = find_list(view.as_read_view(), chunk_key)? else {
+        return Ok(());
+    };
+    let mut usage = attachment_usage(view.as_read_view())?;
+    usage.base64_bytes = usage
+        .base64_bytes
+        .saturating_sub(u64::from(list.base64_len));
+    for digest in &list.digests {
+        let key = key::part(digest);
+        let mut record = find(view.as_read_view(), &key)?.ok_or(Damage("a part has no record"))?;
+        if record.refs > 1 {
+            record.refs -= 1;
+            view.put(KeySpace::Index, key, record.encode());
+        } else {
+            usage.stored_bytes = usage.stored_bytes.saturating_sub(record.len);
+            view.delete(KeySpace::Body, key.clone());
+            view.delete(KeySpace::Index, key);
+        }
+    }
+    view.delete(KeySpace::Index, chunk_key.to_vec());
+    write_usage(view, usage);
+    Ok(())
+}
+
+/// Keys of the parts that the index lists for a chunk.
+pub(crate) fn listed_keys(view: &dyn ReadView, chunk_key: &[u8]) -> Result<Vec<Vec<u8>>, KvError> {
+    let digests = find_list(view, chunk_key)?
+        .into_iter()
+        .flat_map(|list| list.digests);
+    Ok(digests.map(|digest| key::part(&digest)).collect())
+}
+
+fn find(view: &dyn ReadView, key: &[u8]) -> Result<Option<PartRecord>, KvError> {
+    let stored = view.get(KeySpace::Index, key)?;
+    Ok(stored.as_deref().map(PartRecord::decode).transpose()?)
+}
+
+fn find_list(view: &dyn ReadView, chunk_key: &[u8]) -> Result<Option<PartList>, KvError> {
+    let stored = view.get(KeySpace::Index, chunk_key)?;
+    Ok(stored.as_deref().map(PartList::decode).transpose()?)
+}
+
+fn write_usage(view: &mut dyn WriteView, usage: AttachmentUsage) {
+    let key = vec![key::ATTACHMENT_USAGE];
+    if usage == AttachmentUsage::default() {
+        view.delete(KeySpace::Index, key);
+    } else {
+        view.put(KeySpace::Index, key, usage.encode());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mailrook_kv::KvStore;
+
+    use super::*;
+    use crate::{check_invariants, find_chunk_owners, record::BodyRecord, testing::*};
+
+    #[test]
+    fn new_message_replaces_an_old_copy_of_its_part() {
+        let mut world = World::new();
+        world.append_chunk(1, split_chunk(&["logo", "one"]));
+        world.append_chunk(2, split_chunk(&["two"]));
+        world.append_chunk(3, split_chunk(&["logo"]));
+        let usage = attachment_usage(&world.store.snapshot()).unwrap();
+        assert_eq!((usage.base64_bytes, usage.stored_bytes), (150, 10));
+
+        let logo = key::part(blake3::hash(b"logo").as_bytes());
+        let mut batch = KvWriteBatch::default();
+        batch.delete(KeySpace::Body, logo.clone());
+        world.store.write(batch).unwrap();
+        assert_eq!(check_invariants(&world.store.snapshot()).unwrap().len(), 1);
+        let owners = find_chunk_owners(&world.store.snapshot(), &[logo], 9).unwrap();
+        assert_eq!(Vec::from_iter(owners.iter().map(|owner| owner.uid)), [1, 3]);
+
+        world.now += millis(REWRITE_AFTER);
+        // The invariants are checked after each command.
+        world.append_chunk(4, split_chunk(&["logo"]));
+    }
+
+    #[test]
+    fn samples_of_level_14_decode() {
+        let part = PartRecord::decode(&[0, 2, 9, 1, 6]).unwrap();
+        assert_eq!((part.refs, part.len, part.written_ms), (2, 9, Some(3)));
+        let list = PartList::decode(&[vec![0, 50, 1], vec![7; 32]].concat()).unwrap();
+        assert_eq!((list.base64_len, list.digests), (50, vec![[7; 32]]));
+        let usage = AttachmentUsage::decode(&[0, 50, 9]).unwrap();
+        assert_eq!((usage.base64_bytes, usage.stored_bytes), (50, 9));
+        let record = BodyRecord::decode(b"\x01\x02\x64\x01\0\0encoding").unwrap();
+        assert!(
+            record
+                .chunk_key(&body(1).hash, 0)
+                .ends_with(b"\x01\0\0\0\0encoding")
+        );
+    }
+}

@@ -1,0 +1,92 @@
+//! Chunks in the body space. A chunk is written and read whole; in between, its
+//! [parts](crate::part) are stored separately.
+//!
+//! The last byte of a value names its format, so that it can be stripped without copying.
+
+use mailrook_kv::{KeySpace, KvError, ReadView};
+
+use crate::{
+    BodyChunk, BodyChunkCodec, SplitChunk, field_reader::Damage, key, part, transaction::WriteView,
+};
+
+const RAW: u8 = 1;
+const LZ4: u8 = 2;
+const ZSTD: u8 = 3;
+/// A [`SplitChunk`] that is stored as it was sent.
+const SPLIT: u8 = 4;
+/// A [`SplitChunk`] with digests in place of its parts.
+const SPLIT_BY_DIGEST: u8 = 5;
+
+/// Keys in [`KeySpace::Body`] of the parts that a chunk needs, given the chunk's stored value.
+pub fn chunk_part_keys(stored: &[u8]) -> Vec<Vec<u8>> {
+    let split = stored
+        .strip_suffix(&[SPLIT_BY_DIGEST])
+        .and_then(SplitChunk::decode);
+    split.map_or_else(Vec::new, |split| {
+        split.parts.into_iter().map(key::part).collect()
+    })
+}
+
+/// Stores a chunk under a key that is not in use.
+pub(crate) fn put(
+    view: &mut dyn WriteView,
+    now: i64,
+    key: Vec<u8>,
+    chunk: &BodyChunk,
+) -> Result<(), KvError> {
+    let tagged = |bytes: &[u8], format: u8| [bytes, &[format]].concat();
+    let stored = match chunk.codec {
+        BodyChunkCodec::Raw => tagged(&chunk.bytes, RAW),
+        BodyChunkCodec::Lz4 => tagged(&chunk.bytes, LZ4),
+        BodyChunkCodec::Zstd => tagged(&chunk.bytes, ZSTD),
+        BodyChunkCodec::Split => match SplitChunk::decode(&chunk.bytes) {
+            Some(split) => {
+                let digests = part::add_references(view, now, &key, &split)?;
+                let parts = digests.iter().map(|digest| &digest[..]).collect();
+                let bytes = SplitChunk { parts, ..split }.encode();
+                tagged(&bytes, SPLIT_BY_DIGEST)
+            }
+            // As with the other codecs, malformed bytes fail their reader, not the shard.
+            None => tagged(&chunk.bytes, SPLIT),
+        },
+    };
+    view.put(KeySpace::Body, key, stored);
+    Ok(())
+}
+
+/// Returns a chunk exactly as it was put.
+pub(crate) fn get(view: &dyn ReadView, key: &[u8]) -> Result<Option<BodyChunk>, KvError> {
+    let Some(mut bytes) = view.get(KeySpace::Body, key)? else {
+        return Ok(None);
+    };
+    let codec = match bytes.pop() {
+        Some(RAW) => BodyChunkCodec::Raw,
+        Some(LZ4) => BodyChunkCodec::Lz4,
+        Some(ZSTD) => BodyChunkCodec::Zstd,
+        Some(SPLIT) => BodyChunkCodec::Split,
+        Some(SPLIT_BY_DIGEST) => {
+            bytes = join_parts(view, &bytes)?;
+            BodyChunkCodec::Split
+        }
+        _ => return Err(Damage("a chunk of a body has an unknown codec").into()),
+    };
+    Ok(Some(BodyChunk { codec, bytes }))
+}
+
+/// Deletes a chunk, and the parts that only it references.
+pub(crate) fn delete(view: &mut dyn WriteView, key: Vec<u8>) -> Result<(), KvError> {
+    part::release_references(view, &key)?;
+    view.delete(KeySpace::Body, key);
+    Ok(())
+}
+
+fn join_parts(view: &dyn ReadView, stored: &[u8]) -> Result<Vec<u8>, KvError> {
+    let split = SplitChunk::decode(stored).ok_or(Damage("a chunk of a body is truncated"))?;
+    let mut values = Vec::with_capacity(split.parts.len());
+    for digest in &split.parts {
+        let value = view.get(KeySpace::Body, &key::part(digest))?;
+        values.push(value.ok_or(Damage("a part of an attachment is missing"))?);
+    }
+    let parts = values.iter().map(Vec::as_slice).collect();
+    Ok(SplitChunk { parts, ..split }.encode())
+}
