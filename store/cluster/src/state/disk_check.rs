@@ -3,10 +3,13 @@
 //! Each slice opens a second, read-only instance with direct I/O. It therefore sees what a restart
 //! would see, rather than the contents of the block cache or page cache, and evicts nothing from
 //! either. It pins no snapshot: obsolete files are retained only until the slice ends.
+//!
+//! A body that has the same key as its index record, as the shared parts of attachments do, is also
+//! checked for presence: the index is read a second time, in step with the bodies.
 
 use std::{ops::ControlFlow, path::Path, sync::Arc};
 
-use mailrook_kv::{KeySpace, KvError, KvWriteBatch, ScanDirection};
+use mailrook_kv::{BodyKeyDecoder, KeySpace, KvError, KvWriteBatch, ScanDirection};
 use rocksdb::{
     BoundColumnFamily, DB, DBRawIteratorWithThreadMode, ErrorKind, Options, ReadOptions,
 };
@@ -23,6 +26,9 @@ pub(crate) const DAMAGED_CHUNKS_MAX: usize = 100;
 
 /// Maximum key length when searching for an unreadable key. Chunk keys have up to 45 bytes.
 const KEY_BYTES_MAX: usize = 64;
+
+/// Cause of damage for a body that is absent although its record exists.
+const MISSING: &str = "a part of an attachment is missing";
 
 /// Callback that receives the size of each record read. It may sleep, or end the slice.
 pub(crate) type ReadObserver<'a> = &'a mut dyn FnMut(usize) -> ControlFlow<()>;
@@ -62,13 +68,14 @@ impl GroupStateStore {
     pub(crate) fn scrub(
         &self,
         from: ScrubPosition,
+        body_keys: Option<BodyKeyDecoder>,
         on_read: ReadObserver<'_>,
     ) -> Result<ScrubSlice, KvError> {
         self.with_rocksdb(|RocksDbStore { db, .. }| {
             db.disable_file_deletions()
                 .map_err(|error| kv_error(&error))?;
             let slice = match open_uncached(db.path()) {
-                Ok(files) => read_slice(&files, from, on_read),
+                Ok(files) => read_slice(&files, from, body_keys, on_read),
                 Err(KvError::Damaged(cause)) => Ok(ScrubSlice {
                     file_damage: Some(cause),
                     ..ScrubSlice::default()
@@ -104,10 +111,18 @@ impl GroupStateStore {
         &self,
         key: &[u8],
         intact: Option<Vec<u8>>,
+        body_keys: Option<BodyKeyDecoder>,
     ) -> Result<ChunkRewrite, KvError> {
         let _writing = self.writing.lock();
         let store = self.store()?;
-        let value = match (store.get(KeySpace::Body, key), intact) {
+        let mut own = store.get(KeySpace::Body, key);
+        if matches!(own, Ok(None))
+            && let Some(record) = store.get(KeySpace::Index, key)?
+            && has_own_body(body_keys, key, &record)
+        {
+            own = Err(KvError::Damaged(MISSING.to_owned()));
+        }
+        let value = match (own, intact) {
             (Ok(Some(value)), _) | (Err(KvError::Damaged(_)), Some(value)) => value,
             (Ok(None), _) => return Ok(ChunkRewrite::Deleted),
             (Err(KvError::Damaged(_)), None) => return Ok(ChunkRewrite::Unreadable),
@@ -121,6 +136,12 @@ impl GroupStateStore {
         self.check_write(store.commit(batch, record))?;
         Ok(ChunkRewrite::Rewritten)
     }
+}
+
+/// True if an index record references a body with its own key.
+fn has_own_body(body_keys: Option<BodyKeyDecoder>, key: &[u8], record: &[u8]) -> bool {
+    let keys = body_keys.and_then(|decode| decode(key, record).ok());
+    keys.is_some_and(|keys| keys.iter().any(|body| body.as_slice() == key))
 }
 
 /// Returns the column families in scrub order.
@@ -151,6 +172,7 @@ fn open_uncached(folder: &Path) -> Result<DB, KvError> {
 fn read_slice(
     files: &DB,
     from: ScrubPosition,
+    body_keys: Option<BodyKeyDecoder>,
     on_read: ReadObserver<'_>,
 ) -> Result<ScrubSlice, KvError> {
     let mut slice = ScrubSlice::default();
@@ -159,7 +181,10 @@ fn read_slice(
         let missing = || KvError::Engine(format!("the column family {name} is not open"));
         let handle = files.cf_handle(name).ok_or_else(missing)?;
         let family = UncachedFamily { files, handle };
-        let is_finished = match family.read(&mut position.key, on_read) {
+        let has_blobs = name == column_family_name(KeySpace::Body);
+        let owners = body_keys.filter(|_| has_blobs);
+        let read = family.read(&mut position.key, owners, &mut slice.chunks, on_read);
+        let is_finished = match read {
             Ok(flow) if flow.is_break() => {
                 slice.next = Some(position);
                 break;
@@ -170,7 +195,6 @@ fn read_slice(
                     KvError::Damaged(cause) => cause,
                     other => return Err(other),
                 };
-                let has_blobs = name == column_family_name(KeySpace::Body);
                 let key = has_blobs.then(|| family.damaged_blob_key(&position.key));
                 let key = key.flatten();
                 // A file that cannot be read to its end cannot be copied to another node either.
@@ -225,23 +249,51 @@ impl<'a> UncachedFamily<'a> {
         Ok(iterator)
     }
 
-    /// Reads from `next`, and keeps `next` just past the last key read.
+    /// Reads from `next`, and keeps `next` just past the last key read. With `body_keys`, it merges
+    /// the index into the scan, and adds the bodies that this family lacks to `missing`.
     fn read(
         &self,
         next: &mut Vec<u8>,
+        body_keys: Option<BodyKeyDecoder>,
+        missing: &mut Vec<DamagedChunk>,
         on_read: ReadObserver<'_>,
     ) -> Result<ControlFlow<()>, rocksdb::Error> {
-        let mut iterator = self.seek(next, None)?;
-        while let Some((key, value)) = iterator.item() {
+        let mut values = self.seek(next, None)?;
+        // Damage ends this iterator silently: the index's own scan has reported it.
+        let mut index = body_keys.and_then(|_| self.seek_index(next));
+        loop {
+            if !values.valid() {
+                values.status()?;
+            }
+            let value = values.item();
+            let record = index.as_ref().and_then(|index| index.item());
+            let record = record.filter(|(key, _)| value.is_none_or(|(other, _)| *key < other));
+            let Some((key, bytes)) = record.or(value) else {
+                return Ok(ControlFlow::Continue(()));
+            };
+            if record.is_some() && has_own_body(body_keys, key, bytes) {
+                missing.push(DamagedChunk {
+                    key: key.to_vec(),
+                    cause: MISSING.to_owned(),
+                });
+            }
             key.clone_into(next);
             next.push(0);
-            if on_read(key.len() + value.len()).is_break() {
+            if on_read(key.len() + bytes.len()).is_break() || missing.len() >= DAMAGED_CHUNKS_MAX {
                 return Ok(ControlFlow::Break(()));
             }
-            iterator.next();
+            for iterator in index.iter_mut().chain([&mut values]) {
+                if iterator.key().is_some_and(|key| key < next.as_slice()) {
+                    iterator.next();
+                }
+            }
         }
-        iterator.status()?;
-        Ok(ControlFlow::Continue(()))
+    }
+
+    fn seek_index(&self, start: &[u8]) -> Option<DBRawIteratorWithThreadMode<'a, DB>> {
+        let files = self.files;
+        let handle = files.cf_handle(column_family_name(KeySpace::Index))?;
+        UncachedFamily { files, handle }.seek(start, None).ok()
     }
 
     /// Returns the key of the damaged blob at which a scan from `start` fails, or `None` if the
@@ -316,7 +368,9 @@ mod tests {
     }
 
     fn full_pass(state: &GroupStateStore) -> ScrubSlice {
-        let slice = state.scrub(ScrubPosition::default(), &mut |_| ControlFlow::Continue(()));
+        let slice = state.scrub(ScrubPosition::default(), None, &mut |_| {
+            ControlFlow::Continue(())
+        });
         slice.unwrap()
     }
 
@@ -327,7 +381,7 @@ mod tests {
         write(&state, 0..KEYS);
         let (mut next, mut records) = (Some(ScrubPosition::default()), 0_u8);
         while let Some(from) = next {
-            let slice = state.scrub(from, &mut |_| {
+            let slice = state.scrub(from, None, &mut |_| {
                 records += 1;
                 match records % 30 {
                     0 => ControlFlow::Break(()),
@@ -357,7 +411,7 @@ mod tests {
         let mut deletion = KvWriteBatch::default();
         deletion.delete(KeySpace::Body, found[0].clone());
         state.commit(deletion, AppliedState::default()).unwrap();
-        let rewrite = |key: &[u8], value| state.rewrite_chunk(key, value).unwrap();
+        let rewrite = |key: &[u8], value| state.rewrite_chunk(key, value, None).unwrap();
         assert_eq!(
             rewrite(&found[0], Some(vec![0; 2000])),
             ChunkRewrite::Deleted
@@ -442,7 +496,7 @@ mod tests {
         let state = fresh(dir.path());
         write(&state, 0..KEYS);
         let mut is_first = true;
-        let slice = state.scrub(ScrubPosition::default(), &mut |_| {
+        let slice = state.scrub(ScrubPosition::default(), None, &mut |_| {
             if std::mem::take(&mut is_first) {
                 write(&state, 0..KEYS + 1);
                 let store = state.store().unwrap();

@@ -450,6 +450,11 @@ impl RaftGroup {
         self.shard
     }
 
+    /// Returns the state machine's mapping from index records to their bodies.
+    pub(crate) fn body_key_decoder(&self) -> Option<mailrook_kv::BodyKeyDecoder> {
+        self.state_machine.body_key_decoder()
+    }
+
     /// Returns the group's state store, for maintenance tasks.
     pub(crate) fn state(&self) -> &GroupStateStore {
         &self.state

@@ -282,7 +282,10 @@ impl Scrubber {
         let mut pacer = Pacer::new(self.options.bytes_per_second);
         let read = with_state(group, move |state| {
             let is_cancelled = || waiter.strong_count() == 0 || !reading.is_serving();
-            let slice = state.scrub(from, &mut |bytes| pacer.pace(bytes, is_cancelled))?;
+            let body_keys = reading.body_key_decoder();
+            let slice = state.scrub(from, body_keys, &mut |bytes| {
+                pacer.pace(bytes, is_cancelled)
+            })?;
             Ok((slice, pacer.read_bytes))
         });
         let read = read.await;

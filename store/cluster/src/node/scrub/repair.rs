@@ -195,8 +195,10 @@ impl Scrubber {
         donors: &mut Vec<NodeId>,
     ) -> Result<ChunkRewrite, KvError> {
         let rewrite = |intact: Option<Vec<u8>>| {
-            let key = key.to_vec();
-            with_state(group, move |state| state.rewrite_chunk(&key, intact))
+            let (key, body_keys) = (key.to_vec(), group.body_key_decoder());
+            with_state(group, move |state| {
+                state.rewrite_chunk(&key, intact, body_keys)
+            })
         };
         let rewritten = rewrite(None).await?;
         if rewritten != ChunkRewrite::Unreadable {

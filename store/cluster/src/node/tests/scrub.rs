@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures::{FutureExt, future::BoxFuture};
-use mailrook_kv::{KeySpace, ScanDirection};
+use mailrook_kv::{KeySpace, KvWriteBatch, ScanDirection};
 use mailrook_types::NodeId;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
@@ -183,6 +183,33 @@ async fn three_replicas_with_different_damage_repair_each_other() {
         until("a second pass", || !scrubbers.report(id).is_pending).await;
         assert!(scrubbers.report(id).damage.is_none());
         assert_eq!(scrubbers.of(id).report().repaired_chunks, 2);
+    }
+    scrubbers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn missing_parts_are_fetched_from_another_replica() {
+    let (cluster, [id, ..]) = filled_cluster().await;
+    let node = &cluster.nodes[&id];
+    let lost = [KEYS.start, 5, KEYS.end - 1];
+    let mut batch = KvWriteBatch::default();
+    for key in lost {
+        batch.delete(KeySpace::Body, u64::from(key).to_be_bytes().to_vec());
+    }
+    let store = node.inner.group(ONE).unwrap().state().store().unwrap();
+    store
+        .commit(batch, store.record().unwrap().unwrap())
+        .unwrap();
+    drop(store);
+    flush(node);
+    let scrubbers = Scrubbers::start(cluster.nodes.values());
+    scrubbers.of(id).start_pass();
+    until("three repairs", || {
+        scrubbers.of(id).report().repaired_chunks == 3
+    })
+    .await;
+    for key in lost {
+        assert_eq!(value(&*cluster.group(id, ONE), key.into()), Some(body(key)));
     }
     scrubbers.stop().await;
 }
