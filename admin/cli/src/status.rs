@@ -164,6 +164,7 @@ fn own(status: &ServerStatus) -> String {
             .as_u64()
             .map_or("-".to_owned(), human_bytes)
     };
+    let attachments = attachments_line(status).unwrap_or_default();
     let scrub = status.scrub.as_ref().map_or(String::new(), scrub_line);
     let backup = status.backup.as_ref().map_or(String::new(), backup_line);
     let migrations = (status.migrations.as_ref()).map_or(String::new(), migrations_line);
@@ -179,13 +180,24 @@ fn own(status: &ServerStatus) -> String {
         })
         .collect();
     format!(
-        "{}store: {groups} groups, log {}, free disk {}\n{scrub}{backup}{migrations}{sync}{certificates}program: mailrook {}, process {}, up {uptime}",
+        "{}store: {groups} groups, log {}, free disk {}\n{attachments}{scrub}{backup}{migrations}{sync}{certificates}program: mailrook {}, process {}, up {uptime}",
         status.queue.as_ref().map_or(String::new(), queue_lines),
         number("log_bytes"),
         number("disk_free_bytes"),
         status.version,
         status.pid,
     )
+}
+
+/// Shows the space that decoding, compressing and sharing attachments saves on this node.
+fn attachments_line(status: &ServerStatus) -> Option<String> {
+    let size = status.node["attachment_bytes"].as_u64()?;
+    let stored = status.node["attachment_stored_bytes"].as_u64()?;
+    let saved = size.checked_sub(stored).filter(|saved| *saved > 0)?;
+    let [size, stored, saved] = [size, stored, saved].map(human_bytes);
+    Some(format!(
+        "attachments: {size} stored in {stored}, {saved} saved\n"
+    ))
 }
 
 /// Counts the migrations in each state.

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use base64::{Engine, engine::general_purpose::STANDARD};
+
 use crate::{
     by_hand::{Machines, Node, until},
     harness::{Session, files_below, http},
@@ -9,7 +11,7 @@ use crate::{
 
 const USER: &str = "a@example.test";
 const PASSWORD: &str = "correct-horse-battery";
-/// Neither marker repeats four bytes, so compression leaves its first occurrence as it is.
+/// Neither marker repeats four bytes, so LZ4 leaves its first occurrence as it is.
 const DELETED: &str = "Zq7Xk2Vw9Jp4Hb6N";
 const KEPT: &str = "Lm3Ty8Rc5Gd1Fs0W";
 
@@ -27,11 +29,13 @@ fn ok(imap: &mut Session, command: &str) -> String {
 }
 
 fn append(imap: &mut Session, marker: &str) {
-    // Long enough, also when compressed, to be stored in a blob file.
-    let lines = (0..300u32).map(|line| format!("{:x}\r\n", line.wrapping_mul(2_654_435_761)));
+    // The attachment is stored decoded, in a blob file. Within noise, zstd leaves the marker as it is.
+    let mut file = vec![0_u8; 4_000];
+    blake3::Hasher::new().finalize_xof().fill(&mut file);
+    file.extend_from_slice(marker.as_bytes());
     let text = format!(
-        "Subject: {marker}\r\n\r\n{marker}\r\n{}",
-        lines.collect::<String>()
+        "Subject: {marker}\r\nContent-Transfer-Encoding: base64\r\n\r\n{}\r\n",
+        STANDARD.encode(file)
     );
     ok(imap, &format!("APPEND INBOX {{{}+}}\r\n{text}", text.len()));
 }
@@ -104,7 +108,7 @@ fn erased_mail_remains_in_no_file_on_any_node() {
     // The body cache admits the message on its second read, and answers the third.
     let mut imap = login(node);
     for _ in 0..3 {
-        assert!(ok(&mut imap, "FETCH 1 BODY[TEXT]").contains(KEPT));
+        assert!(ok(&mut imap, "FETCH 1 BODY[]").contains(KEPT));
     }
     let metrics = http(node.port("http"), "/metrics").1;
     assert!(

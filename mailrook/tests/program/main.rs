@@ -6,6 +6,7 @@ mod account_import;
 mod admin_api;
 mod aliases;
 mod app_passwords;
+mod attachments;
 mod backup_damage;
 mod backup_kills;
 mod backup_timelines;

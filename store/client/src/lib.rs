@@ -7,6 +7,7 @@
 
 mod account_load;
 mod account_placement;
+mod attachment_usage;
 mod body_prefetch;
 mod cached_directory;
 mod change_stream;

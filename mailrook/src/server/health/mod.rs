@@ -103,6 +103,22 @@ impl RunningServer {
         status.catch_ups.extend(catch_ups.cloned());
         (status.reported_problems).extend(merge_reports(&name, &own, &reports));
         (status.reported_problems).extend(unfinished.into_iter().flatten());
+        if freshness == Freshness::Current {
+            self.add_attachment_usage(&mut status).await;
+        }
         status
+    }
+
+    async fn add_attachment_usage(&self, status: &mut ServerStatus) {
+        let (Some(store), Some(node)) = (self.local_node(), self.node_status()) else {
+            return;
+        };
+        let shards = node.groups.iter().map(|group| group.shard).collect();
+        if let Some(usage) = store.looking.local_attachment_usage(shards).await
+            && status.node.is_object()
+        {
+            status.node["attachment_bytes"] = usage.base64_bytes.into();
+            status.node["attachment_stored_bytes"] = usage.stored_bytes.into();
+        }
     }
 }
