@@ -15,6 +15,9 @@ use crate::json_names::with_current_names;
 /// First error in writing to standard output. Global, because all writers share that stream.
 static FAILURE: OnceLock<io::Error> = OnceLock::new();
 
+/// Maximum width to which a column is padded. A longer cell shifts the rest of its own row only.
+const COLUMN_WIDTH_MAX: usize = 100;
+
 /// Prints results as text or as JSON.
 #[derive(Clone, Copy, Debug)]
 pub struct Output {
@@ -118,7 +121,8 @@ pub fn table(heads: &[&str], rows: &[Vec<String>], empty: &str) -> String {
         let cells = rows
             .iter()
             .filter_map(|row| row.get(column))
-            .map(|cell| cell.width());
+            .map(|cell| cell.width())
+            .filter(|width| *width <= COLUMN_WIDTH_MAX);
         cells.chain([heads[column].width()]).max().unwrap_or(0)
     };
     let widths: Vec<usize> = (0..heads.len()).map(width).collect();
@@ -241,6 +245,14 @@ mod tests {
             "USER       N\nä@b        5\nlong@b  1200\n"
         );
         assert_eq!(table(&["USER"], &[], "nobody"), "nobody");
+    }
+
+    #[test]
+    fn one_long_cell_does_not_widen_the_other_rows() {
+        let long = "a".repeat(COLUMN_WIDTH_MAX + 1);
+        let rows = [long.as_str(), "b"].map(|name| vec![name.to_owned(), "x".to_owned()]);
+        let expected = format!("NAME  V\n{long}  x\nb     x\n");
+        assert_eq!(table(&["NAME", "V"], &rows, ""), expected);
     }
 
     #[test]
