@@ -9,6 +9,10 @@ use std::{
 /// Maximum size of a file: enough for a table of a million aliases.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
+/// Files that Postfix keeps next to its directory. A new server has its own, which must not be
+/// mistaken for those of a copied configuration.
+const SIBLING_FILES: [&str; 2] = ["aliases", "mailname"];
+
 /// Configuration directory, which may be a copy from another machine.
 pub(crate) struct ConfigDir {
     dir: PathBuf,
@@ -34,10 +38,18 @@ impl ConfigDir {
         }
     }
 
+    pub(crate) fn path(&self) -> &Path {
+        &self.dir
+    }
+
     /// Resolves a path from the configuration. Relative paths, and paths under the standard
     /// location, resolve into this directory.
     pub(crate) fn locate(&self, path: impl AsRef<Path>) -> PathBuf {
         let path = path.as_ref();
+        let mut siblings = SIBLING_FILES.into_iter();
+        if let Some(name) = siblings.find(|name| path == Path::new("/etc").join(name)) {
+            return self.dir.with_file_name(name);
+        }
         self.dir
             .join(path.strip_prefix(self.original).unwrap_or(path))
     }

@@ -10,15 +10,20 @@ mod config_dir;
 mod dovecot;
 mod plan;
 mod postfix;
+mod site;
 #[cfg(test)]
 mod tests;
 mod translation;
 
 use std::path::Path;
 
+pub use site::{SendAs, Site};
 pub use translation::{Note, Translation};
 
-use crate::{config_dir::ConfigDir, plan::Plan};
+use crate::{
+    config_dir::ConfigDir,
+    plan::{Plan, Step},
+};
 
 /// Translates the configuration in these directories: `/etc/postfix` and `/etc/dovecot`, or copies
 /// of them.
@@ -27,12 +32,21 @@ use crate::{config_dir::ConfigDir, plan::Plan};
 /// Fails if `main.cf` or `dovecot.conf` cannot be read. Any other unreadable file gets a [`Note`].
 pub fn translate(postfix: Option<&Path>, dovecot: Option<&Path>) -> Result<Translation, String> {
     let mut plan = Plan::default();
+    let postfix = postfix.map(|dir| ConfigDir::new(dir, "/etc/postfix"));
+    let dovecot = dovecot.map(|dir| ConfigDir::new(dir, "/etc/dovecot"));
+    let mut options = Vec::new();
     // Dovecot goes first: its passwd-files decide which of Postfix's mailboxes need no command.
-    if let Some(dir) = dovecot {
-        dovecot::translate(&ConfigDir::new(dir, "/etc/dovecot"), &mut plan)?;
+    if let Some(dir) = &dovecot {
+        dovecot::translate(dir, &mut plan)?;
+        options.push(format!("--dovecot={}", dir.path().display()));
     }
-    if let Some(dir) = postfix {
-        postfix::translate(&ConfigDir::new(dir, "/etc/postfix"), &mut plan)?;
+    if let Some(dir) = &postfix {
+        postfix::translate(dir, &mut plan)?;
+        options.push(format!("--postfix={}", dir.path().display()));
+        // Only the server knows which targets exist, and which aliases are accounts.
+        let mut words = vec!["migrate", "aliases"];
+        words.extend(options.iter().map(String::as_str));
+        plan.command(Step::Aliases, &words, &[""; 0]);
     }
     Ok(plan.finish())
 }

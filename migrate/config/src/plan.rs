@@ -4,15 +4,15 @@
 //! rejects is omitted, and reported in a note with the parser's reason.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashSet},
+    collections::{BTreeMap, BTreeSet},
     path::Path,
 };
 
 use mailrook_config::{Config, DEFAULT_PATH};
-use mailrook_types::{Address, Domain};
+use mailrook_types::Domain;
 use toml::{Table, Value};
 
-use crate::{Note, Translation, config_dir::Setting};
+use crate::{Note, Site, Translation, config_dir::Setting};
 
 /// Advice for Dovecot's LDAP databases and Postfix's LDAP tables.
 pub(crate) const USE_LDAP: &str = "configure [ldap], which syncs accounts, aliases and groups, and checks passwords: see docs/ldap.md";
@@ -35,6 +35,7 @@ pub(crate) enum Step {
     Backends,
     Accounts,
     Homes,
+    Namespaces,
     Aliases,
 }
 
@@ -45,9 +46,7 @@ pub(crate) struct Plan {
     commands: BTreeMap<Step, Vec<Vec<String>>>,
     notes: Vec<Note>,
     not_needed: BTreeSet<String>,
-    domains: HashSet<Domain>,
-    /// Accounts that the commands create, in lowercase.
-    pub(crate) accounts: HashSet<Address>,
+    pub(crate) site: Site,
 }
 
 impl Plan {
@@ -94,7 +93,7 @@ impl Plan {
     }
 
     pub(crate) fn add_domain(&mut self, domain: &Domain) {
-        if self.domains.insert(domain.clone()) {
+        if self.site.domains.insert(domain.clone()) {
             self.command(Step::Domains, &["domain", "add"], &[domain]);
         }
     }
@@ -128,11 +127,15 @@ impl Plan {
         domains.retain(|command| !is_for(command, alias));
         let words = ["domain", "alias", "add"];
         self.command(Step::AliasDomains, &words, &[alias, primary]);
+        self.site.domains.remove(alias);
+        self.site
+            .alias_domains
+            .insert(alias.clone(), primary.clone());
         Ok(())
     }
 
     pub(crate) fn has_domain(&self, domain: &Domain) -> bool {
-        self.domains.contains(domain)
+        self.site.domains.contains(domain) || self.site.alias_domains.contains_key(domain)
     }
 
     pub(crate) fn note(&mut self, about: &Setting, reason: impl Into<String>) {
@@ -141,6 +144,25 @@ impl Plan {
             name: about.name.clone(),
             reason: reason.into(),
         });
+    }
+
+    /// Notes an entry whose mail may bounce, or miss a recipient.
+    pub(crate) fn leave_out(&mut self, entry: &Setting, reason: impl Into<String>) {
+        self.note(entry, reason);
+        self.site.left_out.extend(self.notes.last().cloned());
+    }
+
+    /// Counts the existing notes about these parameters as left out.
+    pub(crate) fn leave_out_noted(&mut self, names: &[&str]) {
+        let notes = self.notes.iter();
+        let notes = notes.filter(|note| names.contains(&note.name.as_str()));
+        self.site.left_out.extend(notes.cloned());
+    }
+
+    /// Notes an entry that only concerns the old machine.
+    pub(crate) fn skip(&mut self, entry: &Setting, reason: &str) {
+        self.note(entry, reason);
+        self.site.skipped.extend(self.notes.last().cloned());
     }
 
     pub(crate) fn not_needed(&mut self, setting: &Setting) {
@@ -181,6 +203,7 @@ impl Plan {
             commands: self.commands.into_values().flatten().collect(),
             not_translated: self.notes,
             not_needed: self.not_needed.into_iter().collect(),
+            site: self.site,
         }
     }
 

@@ -4,6 +4,8 @@ use std::borrow::Cow;
 
 use serde::Serialize;
 
+use crate::Site;
+
 /// File to which the script writes the settings, in the current directory.
 const SETTINGS_FILE: &str = "mailrook-migrated.toml";
 
@@ -18,6 +20,9 @@ pub struct Translation {
     pub not_translated: Vec<Note>,
     /// Names of the settings that are built in, or meaningless in Mailrook.
     pub not_needed: Vec<String>,
+    /// Addresses of the old server.
+    #[serde(skip)]
+    pub site: Site,
 }
 
 /// Setting that needs the administrator's attention.
@@ -32,7 +37,8 @@ pub struct Note {
 }
 
 impl Translation {
-    /// Formats the translation as a POSIX shell script, with the notes as comments.
+    /// Formats the translation as a POSIX shell script, with the notes as comments. The script
+    /// runs all commands, and fails if any of them did.
     pub fn to_script(&self) -> String {
         // No line of TOML can equal the delimiter: strings are written without line breaks.
         let mut script = format!(
@@ -41,13 +47,13 @@ impl Translation {
             mailrook_config::DEFAULT_PATH,
             self.settings
         );
-        if !self.commands.is_empty() {
-            script.push_str("\n# Domains, accounts and aliases. The server must be running.\n");
-        }
+        script.push_str("\n# Domains, accounts and aliases. The server must be running.\n");
+        script.push_str("failed=0\n");
         for command in &self.commands {
             let words: Vec<_> = command.iter().map(|word| shell_quote(word)).collect();
-            script.push_str(&format!("mailrook {}\n", words.join(" ")));
+            script.push_str(&format!("mailrook {} || failed=1\n", words.join(" ")));
         }
+        script.push_str("test $failed = 0\n");
         if !self.not_needed.is_empty() {
             script.push_str("\n# Not needed:\n");
         }

@@ -1,12 +1,12 @@
-//! Translates the configuration of Dovecot 2.3.
+//! Translates the configuration of Dovecot 2.3 and 2.4.
 
+mod databases;
+mod namespaces;
 mod parser;
 
-use mailrook_types::{Address, Domain};
-
 use crate::{
-    config_dir::{ConfigDir, Setting, read_text},
-    plan::{Plan, Step},
+    config_dir::{ConfigDir, Setting},
+    plan::Plan,
 };
 
 /// Listeners: protocol, section, key and default port.
@@ -47,20 +47,21 @@ const LISTENERS: [(&str, &str, &str, &str); 5] = [
 const NOT_NEEDED: &str = "
     auth_cache_* auth_verbose* auth_debug* base_dir first_valid_* last_valid_* *log_path
     log_timestamp login_greeting mail_debug mail_gid mail_uid mail_home mail_access_groups
-    mail_privileged_group *_client_workarounds *postmaster_address */inbox */auto
+    mail_privileged_group *_client_workarounds *postmaster_address */auto
     plugin/sieve plugin/sieve_dir plugin/acl plugin/fts* plugin/zlib* plugin/quota
     ssl_dh ssl_client_ca_dir ssl_prefer_server_ciphers service*/mode service*/user service*/group
     service*/process_limit service*/process_min_avail service*/service_count service*/vsz_limit
-    service*/ssl userdb*
+    service*/ssl userdb* namespace*/list namespace*/subscriptions dovecot_storage_version fts*
+    acl_driver quota*/driver ssl_server_dh_file ssl_server_prefer_ciphers state_dir
+    service*/restart_request_count mail_inbox_path mailbox_list_layout *mail_driver
 ";
 
 /// Settings, each with the values that match Mailrook's built-in behaviour.
-const BUILT_IN_VALUES: [(&str, &str); 7] = [
+const BUILT_IN_VALUES: [(&str, &str); 6] = [
     ("auth_mechanisms", "plain login scram-sha-256"),
     ("ssl", "yes required"),
     ("disable_plaintext_auth", "yes"),
-    ("separator", "/"),
-    ("prefix", ""),
+    ("auth_allow_cleartext", "no"),
     (
         "mail_plugins",
         "acl imap_acl quota imap_quota sieve zlib fts",
@@ -68,14 +69,16 @@ const BUILT_IN_VALUES: [(&str, &str); 7] = [
     ("recipient_delimiter", "+"),
 ];
 
+const INSTALL_SCRIPT: &str = "install the script with `mailrook sieve put`";
+
 /// Advice for settings that have no direct translation.
 const ADVICE: &[(&str, &str)] = &[
     (
-        "mail_location",
+        "mail_location namespace*/location *mail_path",
         "copy the mail with `mailrook migrate start` or `mailrook import`",
     ),
     (
-        "plugin/quota_rule*",
+        "plugin/quota_rule* *storage_size *message_count",
         "set the quota with `mailrook quota set --site`",
     ),
     (
@@ -83,13 +86,18 @@ const ADVICE: &[(&str, &str)] = &[
         "set the age for Trash and Junk with `mailrook autoexpunge set`",
     ),
     (
-        "plugin/sieve_before* plugin/sieve_after* plugin/sieve_default",
-        "install the script with `mailrook sieve put`",
+        "plugin/sieve_before* plugin/sieve_after* plugin/sieve_default plugin/sieve_global*",
+        INSTALL_SCRIPT,
     ),
     (
         "*mail_max_userip_connections",
         "see connections.per_user_max, which counts all addresses together",
     ),
+    (
+        "*auth_username_format",
+        "users log in with their address; for names without a domain, see login.default_domain",
+    ),
+    ("service*/port", "add this port to [listen] if it is needed"),
     ("login_trusted_networks", "see login.trusted"),
     (
         "ssl_min_protocol ssl_cipher_*",
@@ -104,6 +112,18 @@ impl Settings {
     fn take(&mut self, name: &str) -> Option<Setting> {
         let at = self.0.iter().position(|setting| setting.name == name)?;
         Some(self.0.remove(at))
+    }
+
+    /// Returns the top-level sections of a kind, such as `passdb 1` for `passdb`.
+    fn sections(&self, kind: &str) -> Vec<String> {
+        let mut sections: Vec<String> = Vec::new();
+        for (section, _) in self.0.iter().filter_map(|one| one.name.split_once('/')) {
+            let is_new = sections.iter().all(|known| known != section);
+            if is_new && section.split(' ').next() == Some(kind) {
+                sections.push(section.to_owned());
+            }
+        }
+        sections
     }
 
     /// Removes the first setting with this name, in any section, and returns it with its section
@@ -123,19 +143,18 @@ fn key(setting: &Setting) -> &str {
 
 pub(crate) fn translate(dir: &ConfigDir, plan: &mut Plan) -> Result<(), String> {
     let mut settings = Settings(parser::read(dir, plan)?);
-    listeners(dir, &mut settings, plan);
-    while let Some((chain, sections)) = settings.take_anywhere("ssl_cert") {
-        let key = settings.take(&format!("{sections}ssl_key"));
-        let key = key.as_ref().unwrap_or(&chain);
-        match (chain.value.strip_prefix('<'), key.value.strip_prefix('<')) {
-            (Some(file), Some(key)) => plan.add_certificate(&chain, file.trim(), key.trim()),
-            _ => plan.note(
-                &chain,
-                "inline values are not translated: save the certificate and its key as files",
-            ),
-        }
+    if let Some(version) = settings.take("dovecot_config_version")
+        && !version.value.starts_with("2.4")
+    {
+        plan.note(
+            &version,
+            "unknown version, read as 2.4: check every setting",
+        );
     }
-    if let Some(realm) = settings.take("auth_default_realm") {
+    listeners(dir, &mut settings, plan);
+    certificates(&mut settings, plan);
+    let realm = settings.take("auth_default_realm");
+    if let Some(realm) = realm.or_else(|| settings.take("auth_default_domain")) {
         match realm.value.as_str() {
             "" => plan.not_needed(&realm),
             domain => plan.set(&realm, "login.default_domain", domain),
@@ -145,7 +164,9 @@ pub(crate) fn translate(dir: &ConfigDir, plan: &mut Plan) -> Result<(), String> 
         let list: Vec<&str> = networks.items().collect();
         plan.set(&networks, "connections.proxies", list);
     }
-    password_databases(dir, &mut settings, plan);
+    databases::translate(dir, &mut settings, plan);
+    namespaces::translate(&mut settings, plan);
+    sieve_scripts(&mut settings, plan);
     for setting in &settings.0 {
         match unsupported_items(setting) {
             Some(items) if items.is_empty() => plan.not_needed(setting),
@@ -173,7 +194,7 @@ fn unsupported_items(setting: &Setting) -> Option<Vec<&str>> {
 fn listeners(dir: &ConfigDir, settings: &mut Settings, plan: &mut Plan) {
     let protocols = settings.take("protocols").unwrap_or_else(|| Setting {
         name: "protocols".to_owned(),
-        value: "imap pop3".to_owned(),
+        value: parser::DEFAULT_PROTOCOLS.to_owned(),
         location: dir.locate("dovecot.conf").display().to_string(),
     });
     if protocols.items().any(|protocol| protocol == "submission") {
@@ -183,6 +204,7 @@ fn listeners(dir: &ConfigDir, settings: &mut Settings, plan: &mut Plan) {
     for (protocol, section, key, default_port) in LISTENERS {
         let port = settings.take(&format!("{section}/port"));
         let address = settings.take(&format!("{section}/address"));
+        let address = address.or_else(|| settings.take(&format!("{section}/listen")));
         let number = port.as_ref().map_or(default_port, |port| &port.value);
         let address = address.as_ref().or(listen.as_ref());
         let hosts: Vec<&str> = address.map_or(vec!["*", "::"], |hosts| hosts.items().collect());
@@ -227,63 +249,38 @@ fn special_use(setting: &Setting, plan: &mut Plan) {
     }
 }
 
-fn password_databases(dir: &ConfigDir, settings: &mut Settings, plan: &mut Plan) {
-    let is_driver = |s: &&Setting| s.name.starts_with("passdb ") && key(s) == "driver";
-    let drivers: Vec<Setting> = settings.0.iter().filter(is_driver).cloned().collect();
-    for driver in drivers {
-        settings.take(&driver.name);
-        let sibling = |name: &str| driver.name.replace("/driver", name);
-        let args = settings.take(&sibling("/args"));
-        // Master users and banned users must not become accounts.
-        let flags = ["/master", "/deny"].map(|name| settings.take(&sibling(name)));
-        if flags.iter().flatten().any(|flag| flag.value == "yes") {
-            plan.note(
-                &driver,
-                "not imported: see login.masters and `mailrook account disable`",
-            );
-        } else if driver.value == "ldap" {
-            plan.note(&driver, crate::plan::USE_LDAP);
-        } else if let Some(args) = args.filter(|_| driver.value == "passwd-file") {
-            passwd_file(dir, &args, plan);
-        } else {
-            let reason = format!(
-                "export the users of {} to a passwd-file or CSV, for `mailrook account import`",
-                driver.value
-            );
-            plan.note(&driver, reason);
+fn certificates(settings: &mut Settings, plan: &mut Plan) {
+    // A path follows `<` in 2.3, and stands alone in 2.4.
+    let path = |setting: &Setting| match setting.name.ends_with("_file") {
+        true => Some(setting.value.clone()).filter(|value| !value.starts_with("inline:")),
+        false => (setting.value.strip_prefix('<')).map(|path| path.trim().to_owned()),
+    };
+    for (chain_name, key_name) in [
+        ("ssl_cert", "ssl_key"),
+        ("ssl_server_cert_file", "ssl_server_key_file"),
+    ] {
+        while let Some((chain, sections)) = settings.take_anywhere(chain_name) {
+            let key = settings.take(&format!("{sections}{key_name}"));
+            match (path(&chain), path(key.as_ref().unwrap_or(&chain))) {
+                (Some(file), Some(key)) => plan.add_certificate(&chain, &file, &key),
+                _ => plan.note(
+                    &chain,
+                    "inline values are not translated: save the certificate and its key as files",
+                ),
+            }
         }
     }
 }
 
-fn passwd_file(dir: &ConfigDir, args: &Setting, plan: &mut Plan) {
-    let file = args.value.rsplit(' ').next().unwrap_or_default();
-    let path = dir.locate(file);
-    let text = match read_text(&path) {
-        Ok(text) => text,
-        Err(reason) => return plan.note(args, format!("{reason}; see `mailrook account import`")),
-    };
-    let lines = text.lines().filter(|line| !line.starts_with('#'));
-    let users: Vec<&str> = lines
-        .filter_map(|line| Some(line.split_once(':')?.0))
-        .collect();
-    let addresses: Vec<Address> = users.iter().flat_map(|user| Address::parse(user)).collect();
-    if addresses.len() < users.len() {
-        plan.note(
-            args,
-            "some users have no domain: add --domain to `mailrook account import`",
-        );
+/// Classifies the `sieve_script` sections of 2.4. Personal scripts are migrated with the mail.
+fn sieve_scripts(settings: &mut Settings, plan: &mut Plan) {
+    for section in settings.sections("sieve_script") {
+        let prefix = format!("{section}/");
+        for setting in (settings.0).extract_if(.., |one| one.name.starts_with(&prefix)) {
+            match key(&setting) == "type" && setting.value != "personal" {
+                true => plan.note(&setting, INSTALL_SCRIPT),
+                false => plan.not_needed(&setting),
+            }
+        }
     }
-    let domains: Vec<&Domain> = addresses.iter().map(|address| &address.domain).collect();
-    domains
-        .into_iter()
-        .for_each(|domain| plan.add_domain(domain));
-    plan.accounts
-        .extend(addresses.iter().map(Address::to_lowercase));
-    let mut words = vec!["account", "import"];
-    // Dovecot's default for a passwd-file is CRYPT, which the hashes' own prefixes identify.
-    let scheme = args.items().find_map(|item| item.strip_prefix("scheme="));
-    if let Some(scheme) = scheme {
-        words.extend(["--scheme", scheme]);
-    }
-    plan.command(Step::Accounts, &words, &[path.display()]);
 }

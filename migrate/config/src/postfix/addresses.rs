@@ -4,79 +4,158 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use mailrook_types::{Address, Domain};
 
-use super::main_cf::MainCf;
+use super::{main_cf::MainCf, targets::TargetResolver};
 use crate::{
     config_dir::{Setting, read_text},
     plan::{Plan, Step},
 };
 
+const NOT_PUBLIC: &str = "has no address in a public domain";
+
 /// Domains and tables that the aliases depend on.
 pub(super) struct HostedDomains {
-    /// Domains of `mydestination`, to which `alias_maps` applies.
+    /// Names in `mydestination`, to which `alias_maps` applies.
+    local_names: Vec<String>,
+    /// Those of the names that are public domains.
     local: Vec<Domain>,
+    /// Value of `myorigin`, which is appended to unqualified addresses.
+    origin: String,
+    /// Domain in which Unix users have their accounts.
+    pub(super) user_domain: Option<Domain>,
     mailboxes: Vec<Setting>,
     virtual_aliases: Vec<Setting>,
 }
 
-/// Aliases by lowercase address.
-type Aliases = BTreeMap<Address, Vec<Address>>;
-
 pub(super) fn add_domains(main: &mut MainCf<'_>, plan: &mut Plan) -> HostedDomains {
-    let local = listed_domains(main, "mydestination", plan);
-    for domain in &local {
-        plan.add_domain(domain);
+    let destinations = main.take("mydestination", plan);
+    let (local_names, local) = listed_domains(main, destinations.as_ref(), plan);
+    local.iter().for_each(|domain| plan.add_domain(domain));
+    let mailboxes = virtual_table(main, "virtual_mailbox", plan);
+    let virtual_aliases = virtual_table(main, "virtual_alias", plan);
+    if let Some(list) = destinations.filter(|_| plan.site.domains.is_empty()) {
+        let reason = "names no public domain: add yours with `mailrook domain add`";
+        plan.note(&list, reason);
     }
-    let mut table = |maps: &str, domains: &str| {
-        let list = main.take(maps, plan);
-        let mut entries = list.map_or(Vec::new(), |list| main.tables(&list, plan));
-        // By default, the domains are those keys of the table that are not addresses.
-        let is_default = !main.is_set(domains);
-        let mut hosted = listed_domains(main, domains, plan);
-        entries.retain(|entry| {
-            let domain = Domain::parse(&entry.name).ok();
-            let domain = domain.filter(|domain| domain.as_str().contains('.'));
-            let domain = domain.filter(|domain| is_default || hosted.contains(domain));
-            hosted.extend(domain.clone());
-            domain.is_none()
-        });
-        hosted.iter().for_each(|domain| plan.add_domain(domain));
-        entries
-    };
+    let (origin, hostname) = (origin(main, plan), main.expand("$myhostname"));
+    let user_domain = local.iter().min_by_key(|domain| {
+        let name = domain.as_str();
+        (name.eq_ignore_ascii_case(&hostname), name != origin)
+    });
     HostedDomains {
+        user_domain: user_domain.cloned(),
+        local_names,
         local,
-        mailboxes: table("virtual_mailbox_maps", "virtual_mailbox_domains"),
-        virtual_aliases: table("virtual_alias_maps", "virtual_alias_domains"),
+        origin,
+        mailboxes,
+        virtual_aliases,
     }
 }
 
-/// Consumes a parameter that lists domains, omitting the machine's non-public host names.
-pub(super) fn listed_domains(main: &mut MainCf<'_>, name: &str, plan: &mut Plan) -> Vec<Domain> {
-    let Some(list) = main.take(name, plan) else {
-        return Vec::new();
+/// Adds the domains of an address class, and returns the other entries of its tables.
+fn virtual_table(main: &mut MainCf<'_>, class: &str, plan: &mut Plan) -> Vec<Setting> {
+    let maps = main.take(&format!("{class}_maps"), plan);
+    let mut entries = maps.map_or(Vec::new(), |maps| main.tables(&maps, plan));
+    // By default, the domains are those keys of the table that are not addresses.
+    let is_default = !main.is_set(&format!("{class}_domains"));
+    let list = main.take(&format!("{class}_domains"), plan);
+    let (_, mut hosted) = listed_domains(main, list.as_ref(), plan);
+    let used = entries.iter().filter_map(|entry| domain_of(&entry.name));
+    let known: HashSet<Domain> = used.chain(hosted.iter().cloned()).collect();
+    entries.retain(|entry| {
+        // A key such as `ann.berg` may also be a user name.
+        let is_declaration = is_default && entry.name.contains('.') && !entry.value.contains('@');
+        let domain = Domain::parse(&entry.name).ok();
+        let domain = domain.filter(|domain| is_declaration || known.contains(domain));
+        hosted.extend(domain.clone().filter(|_| is_default));
+        domain.is_none()
+    });
+    hosted.iter().for_each(|domain| plan.add_domain(domain));
+    entries
+}
+
+/// Reads a list of domains. Returns all names in lowercase, and the public domains among them.
+pub(super) fn listed_domains(
+    main: &MainCf<'_>,
+    list: Option<&Setting>,
+    plan: &mut Plan,
+) -> (Vec<String>, Vec<Domain>) {
+    let Some(list) = list else {
+        return (Vec::new(), Vec::new());
     };
     let mut domains = Vec::new();
-    let names = main.names(&list, plan);
+    let names = main.names(list, plan);
+    let names: Vec<String> = names.iter().map(|name| name.to_lowercase()).collect();
     for name in names.iter().filter(|name| !name.contains('@')) {
         let is_internal = name.starts_with("localhost") || name.ends_with(".localdomain");
         match Domain::parse(name) {
             Ok(_) if is_internal || !name.contains('.') => {}
             Ok(domain) if domains.contains(&domain) => {}
             Ok(domain) => domains.push(domain),
-            Err(_) => plan.note(&list, format!("{name} is not a domain")),
+            Err(_) if name == "$myhostname" => {
+                let reason =
+                    "the host name is unknown: add the output of `postconf myhostname` to main.cf";
+                plan.note(list, reason);
+            }
+            Err(_) => plan.note(list, format!("{name} is not a domain")),
         }
     }
-    if domains.is_empty() && !names.is_empty() {
-        plan.note(
-            &list,
-            "names no public domain: add yours with `mailrook domain add`",
-        );
-    }
-    domains
+    (names, domains)
 }
 
 pub(super) fn translate(main: &mut MainCf<'_>, hosted: &HostedDomains, plan: &mut Plan) {
+    add_mailboxes(&hosted.mailboxes, plan);
+    let list = main.take("alias_maps", plan);
+    let system_aliases = list.map_or(Vec::new(), |list| main.tables(&list, plan));
+    let resolver = TargetResolver {
+        dir: main.dir,
+        origin: hosted.origin.clone(),
+        hostname: main.expand("$myhostname").to_lowercase(),
+        local_names: &hosted.local_names,
+        user_domain: hosted.user_domain.as_ref(),
+        virtual_aliases: by_key(&hosted.virtual_aliases),
+        system_aliases: by_key(&system_aliases),
+    };
+    let (domain_aliases, others): (Vec<&Setting>, Vec<&Setting>) = (hosted.virtual_aliases.iter())
+        .partition(|entry| entry.name.starts_with('@') && entry.value.starts_with('@'));
+    let named = others.iter().filter_map(|entry| domain_of(&entry.name));
+    let of_mailboxes = plan.site.mailboxes.iter().map(|one| one.domain.clone());
+    let in_use: HashSet<Domain> = of_mailboxes.chain(named).collect();
+    add_alias_domains(&domain_aliases, &in_use, plan);
+    // The first entry for an address counts, so this is the order in which Postfix searches.
+    for entry in others.iter().filter(|entry| entry.name.contains('@')) {
+        add_virtual_alias(entry, &resolver, plan).unwrap_or_else(|why| plan.leave_out(entry, why));
+    }
+    let mut own_domains = hosted.local.clone();
+    own_domains.extend(Domain::parse(&hosted.origin).ok());
+    for entry in others.iter().filter(|entry| !entry.name.contains('@')) {
+        add_user_alias(entry, &own_domains, &resolver, plan);
+    }
+    for entry in &system_aliases {
+        add_user_alias(entry, &hosted.local, &resolver, plan);
+    }
+    for (address, mut targets) in std::mem::take(&mut plan.site.aliases) {
+        for target in &mut targets {
+            target.domain = plan.site.canonical(target).domain;
+        }
+        // An alias that lists itself is the forwarding of an account.
+        let is_own = |target: &Address| target.to_lowercase() == address;
+        if targets.iter().any(is_own) {
+            add_account(&address, plan);
+        }
+        if !targets.iter().all(is_own) {
+            plan.site.aliases.insert(address, targets);
+        }
+    }
+}
+
+fn by_key(entries: &[Setting]) -> HashMap<String, &Setting> {
+    let keys = entries.iter().map(|entry| entry.name.to_lowercase());
+    keys.zip(entries).collect()
+}
+
+fn add_mailboxes(entries: &[Setting], plan: &mut Plan) {
     let mut owners = BTreeMap::new();
-    for entry in &hosted.mailboxes {
+    for entry in entries {
         // If Dovecot delivers, the value is unused, and often a placeholder such as `OK`.
         let owner = *owners.entry(&entry.value).or_insert(&entry.name);
         if *owner != entry.name && entry.value.contains('/') {
@@ -85,59 +164,22 @@ pub(super) fn translate(main: &mut MainCf<'_>, hosted: &HostedDomains, plan: &mu
             plan.note(entry, reason);
         }
         match hosted_address(&entry.name, plan) {
-            Ok(address) if plan.accounts.contains(&address) => {}
-            Ok(address) => {
-                let words = ["account", "add", "--no-password"];
-                plan.command(Step::Accounts, &words, &[&address]);
-                plan.accounts.insert(address);
-            }
-            Err(reason) => plan.note(entry, reason),
+            Ok(address) => add_account(&address, plan),
+            Err(reason) => plan.leave_out(entry, reason),
         }
     }
-    let origin = origin(main);
-    let (mut aliases, mut catch_alls) = (Aliases::new(), Vec::new());
-    let (domain_aliases, others): (Vec<&Setting>, Vec<&Setting>) = (hosted.virtual_aliases.iter())
-        .partition(|entry| entry.name.starts_with('@') && entry.value.starts_with('@'));
-    for &entry in &others {
-        let added = match entry.name.strip_prefix('@') {
-            Some(domain) => catch_all(entry, domain, &origin, plan).map(|c| catch_alls.push(c)),
-            None => hosted_address(&entry.name, plan).and_then(|address| {
-                aliases.insert(address, targets(entry, &origin)?);
-                Ok(())
-            }),
-        };
-        added.unwrap_or_else(|reason| plan.note(entry, reason));
-    }
-    if let Some(list) = main.take("alias_maps", plan) {
-        local_aliases(&main.tables(&list, plan), &hosted.local, &mut aliases, plan);
-    }
-    let named = others.iter().filter_map(|entry| domain_of(&entry.name));
-    let addresses = plan.accounts.iter().chain(aliases.keys());
-    let in_use: HashSet<Domain> = addresses
-        .map(|address| address.domain.clone())
-        .chain(named)
-        .collect();
-    let primaries = add_alias_domains(&domain_aliases, &in_use, plan);
-    // A target in an alias domain may be another alias, which must be created first.
-    for target in aliases.values_mut().flatten() {
-        if let Some(primary) = primaries.get(&target.domain) {
-            target.domain = primary.clone();
-        }
-    }
-    add_aliases(&aliases, plan);
-    for operands in catch_alls {
-        plan.command(Step::Aliases, &["domain", "catch-all"], &operands);
+}
+
+fn add_account(address: &Address, plan: &mut Plan) {
+    if plan.site.mailboxes.insert(address.clone()) {
+        let words = ["account", "add", "--no-password"];
+        plan.command(Step::Accounts, &words, &[address]);
     }
 }
 
 /// Translates entries such as `@example.net @example.org`. `in_use` has the domains with addresses
-/// of their own. Returns the primary domain of each alias domain.
-fn add_alias_domains(
-    entries: &[&Setting],
-    in_use: &HashSet<Domain>,
-    plan: &mut Plan,
-) -> HashMap<Domain, Domain> {
-    let mut primaries = HashMap::new();
+/// of their own.
+fn add_alias_domains(entries: &[&Setting], in_use: &HashSet<Domain>, plan: &mut Plan) {
     let mapped: HashSet<Domain> = (entries.iter())
         .filter_map(|entry| domain_of(&entry.name))
         .collect();
@@ -154,14 +196,11 @@ fn add_alias_domains(
             (Some(_), Some(primary)) if mapped.contains(&primary) => Err(format!(
                 "{primary} is itself mapped to a domain: run `mailrook domain alias add` with the final one"
             )),
-            (Some(alias), Some(primary)) => plan.make_alias_domain(&alias, &primary).map(|()| {
-                primaries.insert(alias, primary);
-            }),
+            (Some(alias), Some(primary)) => plan.make_alias_domain(&alias, &primary),
             _ => Err("both domains must be local: add an alias for each user".to_owned()),
         };
-        added.unwrap_or_else(|reason| plan.note(entry, reason));
+        added.unwrap_or_else(|reason| plan.leave_out(entry, reason));
     }
-    primaries
 }
 
 /// Returns the domain of `user@domain` or `@domain`.
@@ -169,13 +208,18 @@ fn domain_of(key: &str) -> Option<Domain> {
     Domain::parse(key.rsplit_once('@')?.1).ok()
 }
 
-/// Returns `myorigin`, the domain appended to unqualified addresses. Debian keeps it in a file.
-fn origin(main: &MainCf<'_>) -> String {
-    let origin = main.expand("$myorigin");
-    match origin.starts_with('/') {
-        true => read_text(&main.dir.locate(&origin)).map_or(origin, |text| text.trim().to_owned()),
-        false => origin,
+/// Returns `myorigin` in lowercase. Debian keeps it in the first line of a file.
+fn origin(main: &mut MainCf<'_>, plan: &mut Plan) -> String {
+    let mut origin = main.expand("$myorigin");
+    if origin.starts_with('/')
+        && let Some(setting) = main.take("myorigin", plan)
+    {
+        match read_text(&main.dir.locate(&origin)) {
+            Ok(text) => origin = text.lines().next().unwrap_or_default().to_owned(),
+            Err(reason) => plan.note(&setting, reason),
+        }
     }
+    origin.trim().to_lowercase()
 }
 
 fn hosted_address(text: &str, plan: &Plan) -> Result<Address, String> {
@@ -186,99 +230,66 @@ fn hosted_address(text: &str, plan: &Plan) -> Result<Address, String> {
     }
 }
 
-/// Parses the targets of an alias. If any target cannot be translated, the whole alias is omitted,
-/// because a partial alias would silently lose mail.
-fn targets(entry: &Setting, origin: &str) -> Result<Vec<Address>, String> {
-    let target = |item: &str| {
-        if item.trim_start_matches('"').starts_with(['|', '/', ':']) {
-            return Err("delivery to commands, files and :include: lists has no equivalent".into());
-        }
-        let item = item.trim_start_matches(['\\', '<']).trim_end_matches('>');
-        let address = match item.contains('@') {
-            true => item.to_owned(),
-            false => format!("{item}@{origin}"),
-        };
-        Address::parse(&address).map_err(|_| format!("{address} is not an address"))
-    };
-    let targets: Vec<Address> = entry.items().map(target).collect::<Result<_, String>>()?;
-    match targets.is_empty() {
-        true => Err("has no targets".to_owned()),
-        false => Ok(targets),
-    }
-}
-
-/// Translates an entry for a whole domain. Returns the operands of `domain catch-all`.
-fn catch_all(
+/// Translates an entry for `user@domain` or `@domain`.
+fn add_virtual_alias(
     entry: &Setting,
-    domain: &str,
-    origin: &str,
-    plan: &Plan,
-) -> Result<[String; 2], String> {
-    let domain = hosted_address(&format!("postmaster@{domain}"), plan)?.domain;
-    match &targets(entry, origin)?[..] {
-        [target] => Ok([domain.to_string(), target.to_string()]),
-        _ => Err("a catch-all can have only one target: create an alias for these addresses, and use it as the target".to_owned()),
+    resolver: &TargetResolver<'_>,
+    plan: &mut Plan,
+) -> Result<(), String> {
+    let domain = domain_of(&entry.name).ok_or("not an address")?;
+    if !plan.has_domain(&domain) {
+        if !resolver.local_names.contains(&domain.to_string()) {
+            return Err(format!("{domain} is not a local domain"));
+        }
+        plan.skip(entry, NOT_PUBLIC);
+        return Ok(());
     }
+    let mut targets = resolver.targets(entry, plan);
+    if !entry.name.starts_with('@') {
+        let address = hosted_address(&entry.name, plan)?;
+        plan.site.aliases.insert(address, targets);
+    } else if targets.len() > 1 {
+        let reason = "a catch-all can have only one target: create an alias for these addresses, \
+                      and use it as the target";
+        return Err(reason.to_owned());
+    } else if let Some(target) = targets.pop() {
+        plan.site.catch_alls.insert(domain, target);
+    }
+    Ok(())
 }
 
-fn local_aliases(entries: &[Setting], domains: &[Domain], aliases: &mut Aliases, plan: &mut Plan) {
-    let has_root = entries.iter().any(|entry| entry.name == "root");
-    for entry in entries {
-        if entry.value == "root" && !has_root {
-            let reason = "root has no mailbox: mail for system users goes to local.mail_to";
-            plan.note(entry, reason);
-            continue;
-        }
-        if entry.name == "root" {
-            let origin = domains.first().map_or("", Domain::as_str);
-            if let Ok([target]) = targets(entry, origin).as_deref() {
-                plan.set(entry, "local.mail_to", target.to_string());
-            }
-        }
-        if domains.is_empty() {
-            plan.note(entry, "mydestination names no public domain");
-        }
-        let added = domains.iter().try_for_each(|domain| {
-            let address = hosted_address(&format!("{}@{domain}", entry.name), plan)?;
-            // Postfix applies virtual aliases first.
-            let targets = targets(entry, domain.as_str())?;
-            aliases.entry(address).or_insert(targets);
-            Ok::<(), String>(())
-        });
-        added.unwrap_or_else(|reason| plan.note(entry, reason));
-    }
-}
-
-/// Adds the commands that create the aliases, ordered so that an alias's targets exist first.
-fn add_aliases(aliases: &Aliases, plan: &mut Plan) {
-    let mut seen = HashSet::new();
-    let mut stack: Vec<(&Address, bool)> = aliases.keys().rev().map(|key| (key, false)).collect();
-    while let Some((address, has_targets)) = stack.pop() {
-        if has_targets {
-            add_alias(address, &aliases[address], plan);
-        } else if seen.insert(address) {
-            stack.push((address, true));
-            let targets = aliases[address].iter();
-            let nested = targets.filter_map(|target| aliases.get_key_value(&target.to_lowercase()));
-            stack.extend(nested.map(|(key, _)| (key, false)));
-        }
-    }
-}
-
-/// An alias that targets itself, or has an account's address, becomes that account's forwarding.
-fn add_alias(address: &Address, targets: &[Address], plan: &mut Plan) {
-    let others = targets.iter().filter(|to| to.to_lowercase() != *address);
-    let operands: Vec<&Address> = [address].into_iter().chain(others).collect();
-    let keeps_copy = operands.len() <= targets.len();
-    if keeps_copy && plan.accounts.insert(address.clone()) {
-        let words = ["account", "add", "--no-password"];
-        plan.command(Step::Accounts, &words, &[address]);
-    }
-    let words: &[&str] = match (keeps_copy, plan.accounts.contains(address)) {
-        (true, _) if operands.len() == 1 => return,
-        (true, _) => &["account", "forward", "set", "--keep-copy"],
-        (false, true) => &["account", "forward", "set"],
-        (false, false) => &["alias", "add"],
+/// Translates an entry for a bare user name, which applies in each of `domains`.
+fn add_user_alias(
+    entry: &Setting,
+    domains: &[Domain],
+    resolver: &TargetResolver<'_>,
+    plan: &mut Plan,
+) {
+    let addresses: Result<Vec<Address>, _> = (domains.iter())
+        .filter(|domain| plan.site.domains.contains(*domain))
+        .map(|domain| Address::parse(&format!("{}@{domain}", entry.name.to_lowercase())))
+        .collect();
+    let Ok(addresses) = addresses else {
+        return plan.leave_out(entry, "not a user name");
     };
-    plan.command(Step::Aliases, words, &operands);
+    if addresses.is_empty() && entry.name != "root" {
+        return plan.skip(entry, NOT_PUBLIC);
+    }
+    let targets = resolver.targets(entry, plan);
+    if entry.name == "root" {
+        match targets.as_slice() {
+            [] => {}
+            [target] => plan.set(entry, "local.mail_to", target.to_string()),
+            _ => plan.note(entry, "set local.mail_to to an alias for these targets"),
+        }
+    }
+    // If the user keeps a copy, the account forwards the mail for all of its addresses.
+    let account = addresses.iter().find(|address| targets.contains(address));
+    for address in &addresses {
+        let targets = match account {
+            Some(account) if account != address => vec![account.clone()],
+            _ => targets.clone(),
+        };
+        plan.site.aliases.entry(address.clone()).or_insert(targets);
+    }
 }

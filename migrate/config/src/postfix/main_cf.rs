@@ -14,6 +14,17 @@ const EXPANSIONS_MAX: usize = 100;
 /// Table types that postmap builds from a text file of the same name.
 const TEXT_TABLES: [&str; 7] = ["hash", "btree", "lmdb", "cdb", "dbm", "sdbm", "texthash"];
 
+/// Defaults that make Postfix accept mail, from `postconf -d`. That of `alias_maps` also names a NIS
+/// map, which is empty without NIS.
+const ADDRESS_DEFAULTS: [(&str, &str); 3] = [
+    ("alias_maps", "hash:/etc/aliases"),
+    (
+        "mydestination",
+        "$myhostname, localhost.$mydomain, localhost",
+    ),
+    ("virtual_alias_maps", "$virtual_maps"),
+];
+
 /// Parameters of `main.cf`.
 pub(super) struct MainCf<'a> {
     pub(super) dir: &'a ConfigDir,
@@ -47,16 +58,31 @@ impl<'a> MainCf<'a> {
             ("mydomain", domain.as_deref().unwrap_or("localdomain")),
             ("myorigin", "$myhostname"),
             ("config_directory", "/etc/postfix"),
-            ("virtual_alias_maps", ""),
+            ("virtual_maps", ""),
+            ("default_database_type", "hash"),
         ] {
             let value = values.entry(name.to_owned());
             value.or_insert_with(|| default.to_owned());
         }
-        Ok(MainCf {
+        let mut main = MainCf {
             dir,
             values,
             remaining,
-        })
+        };
+        for (name, default) in ADDRESS_DEFAULTS {
+            if main.is_set(name) {
+                continue;
+            }
+            main.values.insert(name.to_owned(), default.to_owned());
+            if !main.expand(default).is_empty() {
+                main.remaining.push(Setting {
+                    name: name.to_owned(),
+                    value: default.to_owned(),
+                    location: "Postfix's defaults".to_owned(),
+                });
+            }
+        }
+        Ok(main)
     }
 
     /// Takes a parameter for translation, with its references expanded. `None` if it is unset or
@@ -148,7 +174,11 @@ impl<'a> MainCf<'a> {
         let mut entries = self.lines(list, path, plan);
         for entry in &mut entries {
             // The key of an aliases file ends with a colon, and need not be followed by a space.
-            let is_end = |c: char| c.is_whitespace() || (c == ':' && list.name == "alias_maps");
+            let mut is_quoted = false;
+            let is_end = |c: char| {
+                is_quoted ^= c == '"';
+                !is_quoted && (c.is_whitespace() || (c == ':' && list.name == "alias_maps"))
+            };
             let (key, value) = entry.value.split_once(is_end).unwrap_or((&entry.value, ""));
             let value = match list.name.as_str() {
                 "alias_maps" if !value.trim().starts_with(":include:") => {

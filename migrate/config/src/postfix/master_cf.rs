@@ -9,8 +9,9 @@ use crate::{
 };
 
 /// Overrides (`-o`) that need no translation, because Mailrook's listener on that port already
-/// behaves that way.
-const BUILT_IN_OVERRIDES: [&str; 9] = [
+/// behaves that way, or because they become send-as grants.
+const BUILT_IN_OVERRIDES: [&str; 10] = [
+    "smtpd_sender_login_maps",
     "syslog_name",
     "smtpd_sasl_*",
     "smtpd_tls_security_level",
@@ -75,6 +76,25 @@ pub(super) fn translate(main: &mut MainCf<'_>, plan: &mut Plan) {
     for (key, addresses) in listeners {
         plan.set(&file, key, addresses);
     }
+}
+
+/// Returns the overrides (`-o name=value`) of all services, with their references expanded.
+pub(super) fn overrides(main: &MainCf<'_>) -> Vec<Setting> {
+    let mut overrides = Vec::new();
+    for service in logical_lines(&main.dir.locate("master.cf")).unwrap_or_default() {
+        let line = service.value.replace('\t', " ");
+        for option in line.split(" -o").skip(1).map(str::trim) {
+            let braced = option.strip_prefix('{').and_then(|o| o.strip_suffix('}'));
+            if let Some((name, value)) = braced.unwrap_or(option).split_once('=') {
+                overrides.push(Setting {
+                    name: name.trim().to_owned(),
+                    value: main.expand(value.trim()),
+                    location: service.location.clone(),
+                });
+            }
+        }
+    }
+    overrides
 }
 
 fn note_overrides(service: &Setting, arguments: &[&str], plan: &mut Plan) {

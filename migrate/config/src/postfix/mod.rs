@@ -1,10 +1,13 @@
 //! Translates the configuration of Postfix.
 
+mod address_list;
 mod addresses;
 mod main_cf;
 mod master_cf;
 mod routes;
+mod senders;
 mod settings;
+mod targets;
 
 use self::main_cf::MainCf;
 use crate::{config_dir::ConfigDir, plan::Plan};
@@ -20,7 +23,24 @@ const NOT_NEEDED: &str = "
     smtpd_helo_required smtpd_sasl_* smtpd_tls_auth_only smtpd_tls_dh* smtpd_tls_loglevel
     smtpd_tls_received_header smtpd_tls_security_level smtpd_use_tls tls_random_source
     unknown_local_recipient_reject_code virtual_uid_maps virtual_gid_maps virtual_minimum_uid
+    virtual_maps
 ";
+
+/// Parameters that decide which recipients and senders Postfix accepts.
+const ADDRESS_PARAMETERS: &[&str] = &[
+    "alias_maps",
+    "canonical_maps",
+    "luser_relay",
+    "mydestination",
+    "myorigin",
+    "recipient_canonical_maps",
+    "recipient_delimiter",
+    "smtpd_sender_login_maps",
+    "virtual_alias_domains",
+    "virtual_alias_maps",
+    "virtual_mailbox_domains",
+    "virtual_mailbox_maps",
+];
 
 /// Advice for parameters that have no direct translation.
 const ADVICE: &[(&str, &str)] = &[
@@ -66,10 +86,7 @@ const ADVICE: &[(&str, &str)] = &[
         "*_protocols *_ciphers *_cipherlist",
         "not configurable: TLS 1.2 and 1.3 with modern ciphers",
     ),
-    (
-        "smtpd_sender_login_maps",
-        "users may send from their own address, and from aliases that have them as the only target",
-    ),
+    ("luser_relay", "use `mailrook domain catch-all`"),
     (
         "smtp_tls_policy_maps",
         "set tls in an [[outgoing.route]] for each domain",
@@ -93,11 +110,13 @@ pub(crate) fn translate(dir: &ConfigDir, plan: &mut Plan) -> Result<(), String> 
     let domains = addresses::add_domains(&mut main, plan);
     routes::translate(&mut main, plan);
     addresses::translate(&mut main, &domains, plan);
+    senders::translate(&mut main, domains.user_domain.as_ref(), plan);
     for setting in &main.remaining {
         match setting.value.is_empty() {
             true => plan.not_needed(setting),
             false => plan.classify(setting, NOT_NEEDED, ADVICE),
         }
     }
+    plan.leave_out_noted(ADDRESS_PARAMETERS);
     Ok(())
 }

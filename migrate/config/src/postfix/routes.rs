@@ -38,9 +38,19 @@ pub(super) fn translate(main: &mut MainCf<'_>, plan: &mut Plan) {
         list.map_or(Vec::new(), |list| main.tables(&list, plan))
     };
     let (logins, transports) = (table("smtp_sasl_password_maps"), table("transport_maps"));
-    let mut relayed = listed_domains(main, "relay_domains", plan);
+    let list = main.take("relay_domains", plan);
+    let (_, mut relayed) = listed_domains(main, list.as_ref(), plan);
     relayed.retain(|domain| !plan.has_domain(domain));
     relayed.iter().for_each(|domain| plan.add_domain(domain));
+    plan.site.relayed.extend(relayed.iter().cloned());
+    // By default, this parameter includes `relay_domains`.
+    let matches_subdomains = !main.is_set("parent_domain_matches_subdomains")
+        || (main.expand("$parent_domain_matches_subdomains")).contains("relay_domains");
+    if let Some(list) = list.filter(|_| matches_subdomains && !relayed.is_empty()) {
+        let reason = "Postfix also relays their subdomains: add each one that gets mail with \
+                      `mailrook domain add` and `mailrook backend assign`";
+        plan.note(&list, reason);
+    }
     let relay_host = main.take("relayhost", plan);
     let relay_transport = main.take("relay_transport", plan);
     let mut routes = Routes {
@@ -154,7 +164,8 @@ impl Routes<'_> {
             }
         }
         self.plan
-            .accounts
+            .site
+            .mailboxes
             .extend(address.map(|address| address.to_lowercase()));
     }
 
@@ -216,6 +227,7 @@ impl Routes<'_> {
             self.plan
                 .command(Step::Backends, &["backend", "add", option, server], &[name]);
         }
+        self.plan.site.relayed.extend(Domain::parse(users).ok());
         self.plan
             .command(Step::Homes, &["backend", "assign"], &[name, users]);
         is_new

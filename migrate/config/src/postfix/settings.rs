@@ -56,7 +56,7 @@ const BUILT_IN_VALUES: [(&str, &[&str]); 7] = [
 pub(super) const LOCAL_DELIVERY: &[&str] = &["virtual", "local", "dovecot", "lmtp:unix:"];
 
 /// Restrictions that Mailrook always applies, or that its spam filter replaces.
-const BUILT_IN_RESTRICTIONS: [&str; 10] = [
+const BUILT_IN_RESTRICTIONS: [&str; 11] = [
     "permit",
     "permit_mynetworks",
     "permit_sasl_authenticated",
@@ -67,6 +67,7 @@ const BUILT_IN_RESTRICTIONS: [&str; 10] = [
     "reject_unverified_recipient",
     "reject_non_fqdn_recipient",
     "reject_sender_login_mismatch",
+    "reject_authenticated_sender_login_mismatch",
 ];
 
 /// Ports in the sample configurations of OpenDKIM and OpenDMARC.

@@ -4,6 +4,9 @@ use std::{fs, process::Command};
 
 use super::*;
 
+mod addresses;
+mod dovecot_versions;
+
 const CERTIFICATE: &str = "smtpd_tls_cert_file = /c.pem\nsmtpd_tls_key_file = /k.pem\n";
 const MASTER_CF: &str = "\
 smtp       inet n - y - - smtpd
@@ -16,28 +19,46 @@ qmgr       unix n - n 300 1 qmgr
 
 /// Translates files, by name and content, as the directory of each program that has its main file.
 fn translate_files(files: &[(&str, &str)]) -> Translation {
-    let dir = tempfile::tempdir().unwrap();
+    let etc = tempfile::tempdir().unwrap();
+    let dir = etc.path().join("copy");
+    fs::create_dir(&dir).unwrap();
+    fs::write(etc.path().join("aliases"), "").unwrap();
     for (name, text) in files {
-        let path = dir.path().join(name);
+        let path = dir.join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, text).unwrap();
     }
-    let having = |name| Some(dir.path()).filter(|dir| dir.join(name).exists());
+    let having = |name| Some(dir.as_path()).filter(|dir| dir.join(name).exists());
     translate(having("main.cf"), having("dovecot.conf")).unwrap()
 }
 
 fn postfix(main_cf: &str, tables: &[(&str, &str)]) -> Translation {
-    let main_cf = format!("myhostname = mail.example.org\n{CERTIFICATE}{main_cf}");
+    let main_cf = format!("myhostname = mail.example.org\nmydestination =\n{CERTIFICATE}{main_cf}");
     let master_cf = "smtp inet n - y - - smtpd\n";
     translate_files(&[&[("main.cf", &*main_cf), ("master.cf", master_cf)], tables].concat())
 }
 
+/// Returns the commands, except the `migrate aliases` that ends each translation of Postfix.
 fn commands(translation: &Translation) -> Vec<String> {
     translation
         .commands
         .iter()
         .map(|words| words.join(" "))
+        .filter(|command| !command.starts_with("migrate aliases "))
         .collect()
+}
+
+/// Returns the aliases and catch-alls, in the syntax of virtual(5).
+fn aliases(translation: &Translation) -> Vec<String> {
+    let site = &translation.site;
+    let aliases = site.aliases.iter().map(|(address, targets)| {
+        let targets = Vec::from_iter(targets.iter().map(ToString::to_string));
+        format!("{address} {}", targets.join(" "))
+    });
+    let catch_alls = (site.catch_alls.iter()).map(|(domain, to)| format!("@{domain} {to}"));
+    let mut lines = Vec::from_iter(aliases.chain(catch_alls));
+    lines.sort();
+    lines
 }
 
 fn noted(translation: &Translation) -> Vec<&str> {
@@ -166,14 +187,17 @@ fn tables_become_commands_in_a_workable_order() {
         "domain alias add example.net example.org",
         "account add --no-password ann@example.org",
         "account add --no-password bob@example.org",
-        "account forward set --keep-copy ann@example.org ann@home.test",
-        "alias add team@example.org ann@example.org bob@example.org",
-        "alias add all@example.org team@example.org far@remote.test",
-        "alias add root@mail.example.org ann@example.org",
-        "alias add noc@mail.example.org root@mail.example.org",
-        "domain catch-all example.org ann@example.org",
     ];
     assert_eq!(commands(&translation), expected);
+    let expected = [
+        "@example.org ann@example.org",
+        "all@example.org team@example.org far@remote.test",
+        "ann@example.org ann@example.org ann@home.test",
+        "noc@mail.example.org root@example.org",
+        "root@mail.example.org ann@example.org",
+        "team@example.org ann@example.org bob@example.org",
+    ];
+    assert_eq!(aliases(&translation), expected);
     assert_eq!(
         noted(&translation),
         ["virtual_alias_maps", "x@other.test", "list"]
@@ -263,6 +287,7 @@ fn domain_aliases_that_the_server_would_refuse_get_a_note() {
     added.retain(|command| command.starts_with("domain alias add"));
     assert_eq!(added, ["domain alias add a.test main.test"]);
     let expected = [
+        "relay_domains",
         "@own.test",
         "@chain.test",
         "@away.test",
@@ -281,13 +306,8 @@ fn an_alias_follows_its_target_in_an_alias_domain() {
             "@old.test @a.test\nall@a.test team@old.test\nteam@a.test ann@remote.test\n",
         )],
     );
-    let mut added = commands(&translation);
-    added.retain(|command| command.starts_with("alias add"));
-    let expected = [
-        "alias add team@a.test ann@remote.test",
-        "alias add all@a.test team@a.test",
-    ];
-    assert_eq!(added, expected);
+    let expected = ["all@a.test team@a.test", "team@a.test ann@remote.test"];
+    assert_eq!(aliases(&translation), expected);
 }
 
 #[test]
@@ -323,7 +343,8 @@ fn dovecot_includes_listeners_and_users_are_translated() {
         ("masters", "admin@example.org:{PLAIN}hunter2\n"),
         (
             "main.cf",
-            "myhostname = mail.example.org\nvirtual_mailbox_maps = hash:/etc/postfix/boxes\n",
+            "myhostname = mail.example.org\nmydestination =\n\
+             virtual_mailbox_maps = hash:/etc/postfix/boxes\n",
         ),
         ("master.cf", ""),
         ("boxes", "ann@example.org ann/\n"),
@@ -384,12 +405,9 @@ fn cycles_and_missing_files_end_in_notes_or_errors() {
 #[test]
 fn script_passes_every_word_to_the_command_unchanged() {
     let translation = postfix(
-        "virtual_alias_domains = example.org\nvirtual_alias_maps = hash:/etc/postfix/virtual\n\
+        "virtual_mailbox_domains = a.test\nvirtual_mailbox_maps = hash:/etc/postfix/virtual\n\
          smtp_tls_CAfile = /$(id)/`id`\nodd\x0bname = 1\n",
-        &[(
-            "virtual",
-            "-o'neil@example.org `id`@a.test ${HOME}&*@a.test\n",
-        )],
+        &[("virtual", "-o'neil`id`${HOME}&*@a.test OK\n")],
     );
     let dir = tempfile::tempdir().unwrap();
     let script = format!(
@@ -405,10 +423,25 @@ fn script_passes_every_word_to_the_command_unchanged() {
     assert!(output.status.success(), "{output:?}");
     let printed = String::from_utf8(output.stdout).unwrap();
     let expected =
-        "domain add example.org alias add -- -o'neil@example.org `id`@a.test ${HOME}&*@a.test ";
-    assert_eq!(printed.replace('\n', " "), expected);
+        "domain add a.test account add --no-password -- -o'neil`id`${home}&*@a.test migrate ";
+    assert!(
+        printed.replace('\n', " ").starts_with(expected),
+        "{printed}"
+    );
     let written = fs::read_to_string(dir.path().join("mailrook-migrated.toml")).unwrap();
     assert_eq!(written, translation.settings);
+}
+
+#[test]
+fn script_runs_every_command_and_fails_if_one_did() {
+    let script = postfix("virtual_alias_domains = a.test\n", &[]).to_script();
+    let script = format!("mailrook() {{ echo $1; test $1 != domain; }}\n{script}");
+    let dir = tempfile::tempdir().unwrap();
+    let mut shell = Command::new("sh");
+    let output = shell.args(["-c", &script]).current_dir(&dir).output();
+    let output = output.unwrap();
+    assert_eq!(output.stdout, b"domain\nmigrate\n");
+    assert_eq!(output.status.code(), Some(1));
 }
 
 #[test]

@@ -1,0 +1,145 @@
+//! Aliases and send-as rights.
+
+use mailrook_types::Address;
+
+use super::*;
+
+const VIRTUAL: &str = "myhostname = mail.a.test\nmyorigin = a.test\n\
+    virtual_mailbox_domains = a.test\nvirtual_alias_maps = hash:/etc/postfix/virtual\n";
+
+fn names(notes: &[Note]) -> Vec<&str> {
+    notes.iter().map(|note| &*note.name).collect()
+}
+
+#[test]
+fn local_targets_follow_the_default_aliases_file_and_get_myorigin() {
+    let translation = translate_files(&[
+        ("main.cf", VIRTUAL),
+        (
+            "virtual",
+            "abuse@a.test root@localhost\ntax@a.test Anna <cole@p.test>\nmoved@a.test @p.test\n\
+             all@a.test staff@localhost\nann.berg anna@a.test\n\"a b\"@a.test anna\n",
+        ),
+        (
+            "../aliases",
+            "root: anna\nstaff: :include:/etc/postfix/staff\n",
+        ),
+        ("staff", "# members\nben\nv@p.test\n"),
+    ]);
+    let expected = [
+        "\"a b\"@a.test anna@a.test",
+        "abuse@a.test anna@a.test",
+        "all@a.test ben@a.test v@p.test",
+        "ann.berg@a.test anna@a.test",
+        "ann.berg@mail.a.test anna@a.test",
+        "moved@a.test moved@p.test",
+        "root@mail.a.test anna@a.test",
+        "staff@mail.a.test ben@a.test v@p.test",
+        "tax@a.test cole@p.test",
+    ];
+    assert_eq!(aliases(&translation), expected);
+    assert_eq!(
+        commands(&translation),
+        ["domain add mail.a.test", "domain add a.test"]
+    );
+    assert!(translation.site.left_out.is_empty(), "{translation:#?}");
+}
+
+#[test]
+#[ignore = "needs --system"]
+fn defaults_are_those_of_postconf() {
+    let mut postconf = Command::new("/usr/sbin/postconf");
+    postconf.args(["-d", "alias_maps", "mydestination", "myorigin"]);
+    postconf.args(["virtual_alias_maps", "virtual_alias_domains"]);
+    let defaults = String::from_utf8(postconf.output().unwrap().stdout).unwrap();
+    assert_eq!(defaults.lines().count(), 5);
+    let [implicit, explicit] = ["", defaults.as_str()].map(|defaults| {
+        let own = "myhostname = mail.a.test\nvirtual_maps = hash:/etc/postfix/virtual\n";
+        aliases(&translate_files(&[
+            ("main.cf", &format!("{own}{defaults}")),
+            ("virtual", "a.test x\nabuse@a.test noc@localhost.a.test\n"),
+            ("../aliases", "noc: anna\n"),
+        ]))
+    });
+    assert_eq!((implicit.len(), implicit), (2, explicit));
+}
+
+#[test]
+fn unix_users_get_the_main_domain_and_forward_once() {
+    let translation = postfix(
+        "mydestination = $myhostname, example.org\nvirtual_alias_maps = hash:/etc/postfix/virtual\n",
+        &[
+            ("virtual", "noc@example.org noc@example.org, log@p.test\n"),
+            ("../aliases", "noc: ann\nann: \\ann, ann@p.test\n"),
+        ],
+    );
+    let expected = [
+        "ann@example.org ann@example.org ann@p.test",
+        "ann@mail.example.org ann@example.org",
+        "noc@example.org ann@example.org log@p.test",
+        "noc@mail.example.org ann@example.org",
+    ];
+    assert_eq!(aliases(&translation), expected);
+    let address = |text: &str| Address::parse(text).unwrap();
+    let recipients = ["ann@example.org", "ann@p.test", "log@p.test"].map(address);
+    let resolved = translation.site.resolve(&address("NOC+x@example.org"));
+    assert_eq!(Vec::from_iter(resolved), recipients);
+}
+
+#[test]
+fn untranslatable_targets_are_reported_and_the_others_kept() {
+    let main_cf = format!("{VIRTUAL}virtual_mailbox_maps = mysql:/etc/postfix/sql.cf\n");
+    let translation = translate_files(&[
+        ("main.cf", &main_cf),
+        ("virtual", "abuse@a.test root@localhost\n"),
+        (
+            "../aliases",
+            "postmaster: root\nhelp: anna, \"|/bin/ticket hunter2\"\nloop: :include:/etc/postfix/loop\n",
+        ),
+        ("loop", ":include:/etc/postfix/loop\n"),
+    ]);
+    assert_eq!(aliases(&translation), ["help@mail.a.test anna@a.test"]);
+    let expected = ["abuse@a.test", "help", "loop", "virtual_mailbox_maps"];
+    assert_eq!(names(&translation.site.left_out), expected);
+    assert_eq!(names(&translation.site.skipped), ["postmaster"]);
+    assert!(!translation.to_script().contains("hunter2"));
+}
+
+#[test]
+fn sender_login_maps_count_only_where_postfix_enforces_them() {
+    let maps = "smtpd_sender_login_maps=$virtual_alias_maps";
+    let check = "smtpd_sender_restrictions=reject_sender_login_mismatch";
+    let too_late = check.replace('=', "=permit_sasl_authenticated,");
+    for (parameters, options, is_enforced) in [
+        (format!("{maps}\n{check}"), String::new(), true),
+        (String::new(), format!("-o {maps}\n -o {{ {check} }}"), true),
+        (maps.to_owned(), String::new(), false),
+        (format!("{maps}\n{too_late}"), String::new(), false),
+    ] {
+        let table = "a.test x\ninfo@a.test ann@a.test, x@p.test\nann@a.test ann@a.test\n\
+                     @a.test ann@a.test\n";
+        let Translation { site, .. } = translate_files(&[
+            ("main.cf", &format!("{VIRTUAL}{parameters}")),
+            ("master.cf", &format!("587 inet n - y - - smtpd {options}")),
+            ("virtual", table),
+        ]);
+        let grant = is_enforced.then(|| SendAs {
+            address: Address::parse("info@a.test").unwrap(),
+            grantee: Address::parse("ann@a.test").unwrap(),
+        });
+        assert_eq!(site.restricts_senders, is_enforced);
+        assert_eq!(Vec::from_iter(site.send_as), grant.as_slice());
+        assert_eq!(
+            names(&site.left_out),
+            is_enforced.then_some("@a.test").as_slice()
+        );
+    }
+}
+
+#[test]
+fn relayed_subdomains_get_a_note() {
+    let relay = "relay_domains = branch.test\n";
+    assert_eq!(noted(&postfix(relay, &[])), ["relay_domains"]);
+    let exact = format!("{relay}parent_domain_matches_subdomains =\n");
+    assert!(noted(&postfix(&exact, &[])).is_empty());
+}
