@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mailrook_store_api::meta::{ALIAS_DEPTH_MAX, ALIAS_EXPANSION_MAX, ALIAS_TARGETS_MAX};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -116,6 +117,48 @@ fn imported_alias_csv_creates_aliases_forwarding_and_catch_all() {
     for expected in ["added", "unchanged"] {
         let (code, report) = import(&dev, "address,goto\n@example.test,team\n", &[]);
         assert_eq!((code, &*results(&report)), (0, expected));
+    }
+    assert_eq!(dev.end(Signal::TERM), Some(0));
+}
+
+/// The command has its own copy of the limits on aliases, because it does not depend on the store.
+#[test]
+fn a_dry_run_predicts_the_import_at_each_limit() {
+    let dev = Dev::start(&[], &[]);
+    json_of(&dev, &["domain", "add", "a.test"]);
+    json_of(&dev, &["domain", "limit", "a.test", "--accounts", "1"]);
+    for options in [&["--dry-run"][..], &[]] {
+        let (_, report) = import(&dev, "ann@a.test\nbob@a.test\n", options);
+        assert_eq!(results(&report), "added failed", "{report}");
+    }
+
+    let remote = |name: &str, count: usize| {
+        Vec::from_iter((1..=count).map(|n| format!("{name}{n}@remote.test"))).join(" ")
+    };
+    // The expansion of `all` includes the aliases `all` and `big` themselves.
+    let room = ALIAS_EXPANSION_MAX - ALIAS_TARGETS_MAX - 2;
+    let mut table = format!(
+        "address,goto\nbig@a.test,{}\nall@a.test,big {}\nann@a.test,{}\n",
+        remote("u", ALIAS_TARGETS_MAX + 1),
+        remote("v", room + 1),
+        remote("w", 5),
+    );
+    for level in 0..ALIAS_DEPTH_MAX {
+        table += &format!("l{level}@a.test,l{}\n", level + 1);
+    }
+    table += &format!("l{ALIAS_DEPTH_MAX}@a.test,ann\n");
+    let (_, predicted) = import(&dev, &table, &["--dry-run"]);
+    let (code, report) = import(&dev, &table, &[]);
+    assert_eq!(predicted["items"], report["items"]);
+    assert_eq!((code, &report["counts"]["failed"]), (1, &json!(4)));
+    let expected = [
+        format!("left out u{}@remote.test: ", ALIAS_TARGETS_MAX + 1),
+        format!("left out v{}@remote.test: ", room + 1),
+        "raise sieve.redirects_max to 5".to_owned(),
+        "left out l1@a.test: ".to_owned(),
+    ];
+    for (item, note) in report["items"].as_array().unwrap().iter().zip(expected) {
+        assert!(item["notes"].to_string().contains(&note), "{item}");
     }
     assert_eq!(dev.end(Signal::TERM), Some(0));
 }

@@ -1,13 +1,15 @@
 //! `mailrook migrate config` on Debian's stock files with a small site added: a server accepts what
-//! it prints.
+//! it prints. `mailrook migrate aliases` on an untidy site.
 
 use std::{fs, path::Path, process::Command};
 
 use mailrook_store_api::meta::DOMAIN_ALIASES_MAX;
+use rustix::process::Signal;
+use serde_json::{Value, json};
 
 use crate::{
     by_hand::Machines,
-    harness::{failing_dns, mailrook, outcome},
+    harness::{Dev, failing_dns, mailrook, outcome},
 };
 
 const SITE: &str = "
@@ -23,7 +25,8 @@ virtual_alias_maps = hash:/etc/postfix/virtual
 #[ignore = "needs --system"]
 fn script_migrated_from_debian_postfix_and_dovecot_config_runs_on_a_server() {
     let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path();
+    let dir = &folder.path().join("copy");
+    fs::create_dir(dir).unwrap();
     let mut copy = Command::new("cp");
     copy.args([
         "-r",
@@ -36,6 +39,7 @@ fn script_migrated_from_debian_postfix_and_dovecot_config_runs_on_a_server() {
     let stock = fs::read_to_string("/usr/share/postfix/main.cf.debian").unwrap();
     for (name, text) in [
         ("main.cf", &*format!("{stock}{SITE}")),
+        ("../aliases", "postmaster: root\n"),
         ("transport", "office.test smtp:[127.0.0.1]:1\n"),
         ("boxes", "ann@a.test ann/\nbob@a.test bob/\n"),
         (
@@ -103,4 +107,63 @@ fn migrated_config_adds_alias_domains_up_to_the_limit() {
     assert_eq!(code, 0, "{said}");
     let added = script.matches("\nmailrook domain alias add ").count();
     assert_eq!(added, DOMAIN_ALIASES_MAX, "{script}");
+}
+
+#[test]
+fn migrate_aliases_adds_what_it_can_and_names_the_rest() {
+    let folder = tempfile::tempdir().unwrap();
+    for (name, text) in [
+        (
+            "main.cf",
+            "myhostname = mail.example.test\nmyorigin = $mydomain\nmydestination = localhost\n\
+             virtual_mailbox_domains = example.test\nalias_maps = hash:/etc/postfix/aliases\n\
+             virtual_alias_maps = hash:/etc/postfix/virtual\n",
+        ),
+        ("aliases", "root: ann\nticket: |/bin/ticket\n"),
+        (
+            "virtual",
+            "old.test x\n@old.test @example.test\nshop.test x\n@shop.test sales@old.test\n\
+             sales@example.test ann, gone, ben\nabuse@example.test root@localhost\n\
+             ben@example.test ben, Ann <ben@remote.test>\nhelp@example.test ticket@localhost\n",
+        ),
+    ] {
+        fs::write(folder.path().join(name), text).unwrap();
+    }
+    let dev = Dev::start(&[], &[]);
+    let users = "ann@example.test\nben@example.test\n";
+    assert_eq!(
+        dev.admin_with_input(&["account", "import", "-"], users).0,
+        0
+    );
+    let run = |command: &[&str], status: i32| -> Value {
+        let (code, printed, said) = dev.admin(&[command, &["--json"]].concat());
+        assert_eq!(code, status, "{printed}{said}");
+        serde_json::from_str(&printed).expect(&said)
+    };
+    let dir = folder.path().to_str().unwrap();
+    let predicted = run(&["migrate", "aliases", "--postfix", dir, "--dry-run"], 1);
+    let report = run(&["migrate", "aliases", "--postfix", dir], 1);
+    let counts = json!({"added": 6, "updated": 0, "unchanged": 1, "skipped": 1, "failed": 2});
+    assert_eq!(
+        [&predicted["counts"], &report["counts"]],
+        [&counts; 2],
+        "{report}"
+    );
+    let note = "left out gone@example.test: no such account or alias";
+    assert_eq!(report["items"][8]["notes"], json!([note]));
+    assert_eq!(report["items"][9]["address"], "help@example.test");
+
+    let targets = |alias: &str| run(&["alias", "show", alias], 0)["targets"].clone();
+    assert_eq!(targets("abuse@example.test"), json!(["ann@example.test"]));
+    assert_eq!(
+        targets("sales@old.test"),
+        json!(["ann@example.test", "ben@example.test"])
+    );
+    let ben = run(&["account", "forward", "show", "ben@example.test"], 0);
+    assert_eq!(ben["forwarding"]["targets"], json!(["ben@remote.test"]));
+    let grants = run(&["account", "send-as", "list", "ann@example.test"], 0);
+    assert_eq!(grants[0]["address"], "sales@example.test");
+    let again = run(&["migrate", "aliases", "--postfix", dir], 1);
+    assert_eq!(again["counts"]["unchanged"], 7, "{again}");
+    assert_eq!(dev.end(Signal::TERM), Some(0));
 }

@@ -1,288 +1,182 @@
-//! Imports aliases, catch-alls and forwarding. Targets are only ever added, and a catch-all or a
-//! forwarding that is already set is kept.
-
-use std::collections::{HashMap, HashSet};
+//! Imports the rows that are not accounts. Targets and grants are only ever added, and a catch-all
+//! or a forwarding that is already set is kept.
 
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_admin_api::{
-    AdminClient, AdminClientError, AdminReply, AdminRequest, AliasInfo, DomainInfo, ImportOutcome,
-    ImportResult::{self, Added, Failed, Skipped, Unchanged, Updated},
+    AdminClient, AdminClientError, AdminReply, AdminRequest, AliasInfo, DelegationRequest,
+    ImportOutcome,
+    ImportResult::{Added, Failed, Skipped, Unchanged},
+    LifecycleRequest,
 };
-use mailrook_types::{Address, Domain};
+use mailrook_types::Address;
 
-use super::{Entry, Row, failed, report};
+use super::{
+    Entry, Row,
+    directory::{Change, Decision, Directory, DomainState, Omissions},
+    failed, order, report,
+};
 use crate::{CliError, Context, account, domain};
 
 /// Number of concurrent requests, so that their Raft log writes are batched.
 const CONCURRENCY: usize = 16;
 
-/// Contents of the server's account directory, with addresses in lower case.
-struct Directory {
-    domains: HashMap<Domain, DomainInfo>,
-    /// Account addresses, including those that a dry run would have added.
-    accounts: HashSet<Address>,
-    aliases: HashMap<Address, HashSet<Address>>,
-    planned_aliases: HashSet<Address>,
-    dry_run: bool,
+/// Reads the directory, and adds the accounts that a dry run of `rows` would have created.
+/// `aliases` are the existing aliases.
+pub(super) fn fetch_directory(
+    rows: &[Row],
+    aliases: Vec<AliasInfo>,
+    context: &Context,
+) -> Result<Directory, CliError> {
+    let domains = domain::all(context)?.into_iter().map(|known| {
+        let state = DomainState {
+            alias_of: known.alias_of,
+            catch_all: known.catch_all,
+            has_backend: known.backend.is_some(),
+        };
+        (known.domain, state)
+    });
+    let accounts = account::all(None, context)?.into_iter();
+    let accounts = accounts.map(|known| known.user.to_lowercase());
+    let added = rows.iter().filter_map(|row| match &row.entry {
+        Entry::Account(new) if report::result(row) == Added => Some(new.address.to_lowercase()),
+        _ => None,
+    });
+    let aliases = aliases.into_iter().map(|known| {
+        let targets = known.targets.iter().map(Address::to_lowercase);
+        (known.alias.to_lowercase(), Vec::from_iter(targets))
+    });
+    let config = context.config().ok();
+    Ok(Directory {
+        domains: domains.collect(),
+        accounts: accounts.chain(added).collect(),
+        aliases: aliases.collect(),
+        forwarding_targets_max: config.map(|config| config.sieve.redirects_max),
+        ..Directory::default()
+    })
 }
 
-/// Imports each row that has no outcome yet. `aliases` are the existing aliases.
+/// Imports each row that has no outcome yet.
 pub(super) fn import(
     rows: &mut [Row],
-    aliases: Vec<AliasInfo>,
+    mut directory: Directory,
     dry_run: bool,
     context: &Context,
 ) -> Result<(), CliError> {
-    let mut pending: Vec<usize> = (0..rows.len())
-        .filter(|at| rows[*at].outcome.is_none())
-        .collect();
-    if pending.is_empty() {
-        return Ok(());
-    }
-    let directory = Directory::fetch(rows, aliases, dry_run, context)?;
     context.ask_all(|client| async move {
-        // An alias may name one that comes later, so refused rows are retried while others succeed.
-        let mut one_by_one = false;
         loop {
-            let import = |at: &usize| directory.import(&rows[*at].entry, one_by_one, &client);
-            let outcomes = stream::iter(&pending).map(import).buffered(CONCURRENCY);
-            let outcomes: Vec<ImportOutcome> = outcomes.try_collect().await?;
-            for (at, outcome) in pending.iter().zip(outcomes) {
-                rows[*at].outcome = Some(outcome);
-            }
-            let tried = pending.len();
-            pending.retain(|at| report::result(&rows[*at]) == Failed);
-            if pending.is_empty() || dry_run || (one_by_one && pending.len() == tried) {
+            let batch = order::next_batch(rows, &directory);
+            if batch.is_empty() {
                 return Ok(());
             }
-            // One dead target must not cost a list its other members.
-            one_by_one |= pending.len() == tried;
+            let decisions =
+                Vec::from_iter(batch.iter().map(|at| directory.decide(&rows[*at].entry)));
+            let mut outcomes = stream::iter(decisions)
+                .map(|decision| carry_out(decision, dry_run, &client))
+                .buffered(CONCURRENCY);
+            for at in batch {
+                rows[at].outcome = outcomes.try_next().await?;
+            }
         }
     })
 }
 
-impl Directory {
-    fn fetch(
-        rows: &[Row],
-        aliases: Vec<AliasInfo>,
-        dry_run: bool,
-        context: &Context,
-    ) -> Result<Directory, CliError> {
-        let domains = domain::all(context)?.into_iter();
-        let accounts = account::all(None, context)?.into_iter();
-        let aliases = aliases.into_iter().map(|known| {
-            let targets = known.targets.iter().map(Address::to_lowercase);
-            (known.alias.to_lowercase(), targets.collect())
-        });
-        let mut directory = Directory {
-            domains: domains.map(|known| (known.domain.clone(), known)).collect(),
-            accounts: accounts.map(|known| known.user.to_lowercase()).collect(),
-            aliases: aliases.collect(),
-            planned_aliases: HashSet::new(),
-            dry_run,
-        };
-        for row in rows {
-            match &row.entry {
-                Entry::Account(account) if report::result(row) == Added => {
-                    directory.accounts.insert(account.address.to_lowercase());
-                }
-                Entry::Alias { address, .. } => {
-                    directory.planned_aliases.insert(address.to_lowercase());
-                }
-                _ => {}
-            }
-        }
-        Ok(directory)
+async fn carry_out(
+    decision: Decision,
+    dry_run: bool,
+    client: &AdminClient,
+) -> Result<ImportOutcome, CliError> {
+    let Decision { change, outcome } = decision;
+    let Some(change) = change else {
+        return Ok(outcome);
+    };
+    if let Some(kept) = existing_forwarding(&change, client).await? {
+        let is_incomplete = kept.result == Unchanged && outcome.result == Failed;
+        return Ok(if is_incomplete { outcome } else { kept });
     }
-
-    async fn import(
-        &self,
-        entry: &Entry,
-        one_by_one: bool,
-        client: &AdminClient,
-    ) -> Result<ImportOutcome, CliError> {
-        match entry {
-            Entry::Alias {
-                address,
-                targets,
-                may_forward,
-            } => match (self.is_account(address), *may_forward) {
-                (false, _) => {
-                    self.import_alias(address, targets, one_by_one, client)
-                        .await
-                }
-                (true, true) => self.import_forwarding(address, targets, client).await,
-                (true, false) => Ok(failed("an account with this address already exists")),
-            },
-            Entry::CatchAll { domain, target } => {
-                self.import_catch_all(domain, target, client).await
-            }
-            Entry::Account(_) | Entry::Other(_) => Ok(failed("the server gave no result")),
-        }
+    if dry_run {
+        return Ok(outcome);
     }
-
-    async fn import_alias(
-        &self,
-        address: &Address,
-        targets: &[Address],
-        one_by_one: bool,
-        client: &AdminClient,
-    ) -> Result<ImportOutcome, CliError> {
-        let key = address.to_lowercase();
-        if !self.domains.contains_key(&address.domain) {
-            return Ok(no_domain(&address.domain));
+    let request = match change {
+        Change::Alias { address, targets } => {
+            return add_alias(&address, &targets, outcome, client).await;
         }
-        if targets.iter().any(|target| target.to_lowercase() == key) {
-            return Ok(failed(
-                "there is no such account; import the accounts first",
-            ));
-        }
-        let present = self.aliases.get(&key);
-        let is_new =
-            |target: &&Address| present.is_none_or(|known| !known.contains(&target.to_lowercase()));
-        let new: Vec<Address> = targets.iter().filter(is_new).cloned().collect();
-        if new.is_empty() {
-            return Ok(ImportOutcome::new(Unchanged));
-        }
-        let mut refusals = Vec::new();
-        for targets in new.chunks(if one_by_one { 1 } else { new.len() }) {
-            let request = AdminRequest::AliasAdd {
-                address: address.clone(),
-                targets: targets.to_vec(),
-            };
-            refusals.extend(self.send(&request, targets, client).await?);
-        }
-        Ok(outcome(
-            if present.is_some() { Updated } else { Added },
-            refusals,
-        ))
-    }
-
-    async fn import_catch_all(
-        &self,
-        domain: &Domain,
-        target: &Address,
-        client: &AdminClient,
-    ) -> Result<ImportOutcome, CliError> {
-        let Some(known) = self.domains.get(domain) else {
-            return Ok(no_domain(domain));
-        };
-        Ok(match &known.catch_all {
-            Some(present) if present.to_lowercase() == target.to_lowercase() => {
-                ImportOutcome::new(Unchanged)
-            }
-            Some(present) => {
-                ImportOutcome::noted(Skipped, format!("keeps its existing catch-all {present}"))
-            }
-            None => {
-                let request = AdminRequest::DomainCatchAll {
-                    domain: domain.clone(),
-                    target: Some(target.clone()),
-                };
-                let targets = std::slice::from_ref(target);
-                outcome(Added, self.send(&request, targets, client).await?)
-            }
-        })
-    }
-
-    /// Imports an alias that has an account's address as that account's forwarding, because Postfix
-    /// expands aliases first. PostfixAdmin has such an alias for every account, usually pointing
-    /// only to the account itself.
-    async fn import_forwarding(
-        &self,
-        address: &Address,
-        targets: &[Address],
-        client: &AdminClient,
-    ) -> Result<ImportOutcome, CliError> {
-        let is_own = |target: &Address| target.to_lowercase() == address.to_lowercase();
-        let (own, targets): (Vec<Address>, Vec<Address>) =
-            targets.iter().cloned().partition(is_own);
-        if targets.is_empty() {
-            return Ok(ImportOutcome::noted(
-                Unchanged,
-                "the only target is the account itself",
-            ));
-        }
-        let (address, keep_copy) = (address.clone(), !own.is_empty());
-        let present = match client.send(AdminRequest::sieve_show(address.clone())).await {
-            Ok((sieve, _)) => sieve.forwarding,
-            Err(AdminClientError::Refused(reason)) => return Ok(failed(reason)),
-            Err(error) => return Err(error.into()),
-        };
-        if present.targets == targets && present.keep_copy == keep_copy {
-            return Ok(ImportOutcome::new(Unchanged));
-        }
-        if !present.targets.is_empty() {
-            let note = format!("keeps its existing forwarding {present}");
-            return Ok(ImportOutcome::noted(Skipped, note));
-        }
-        let request = AdminRequest::ForwardSet {
+        Change::Domain { domain, alias_of } => match alias_of {
+            Some(primary) => LifecycleRequest::domain_alias_add(domain, primary).request,
+            None => AdminRequest::domain_add(domain, false).request,
+        },
+        Change::Forwarding {
             address,
-            targets: targets.clone(),
+            targets,
             keep_copy,
-        };
-        let refusals = self.send(&request, &targets, client).await?;
-        Ok(match refusals.is_empty() {
-            true => ImportOutcome::noted(Added, "as the account's forwarding"),
-            false => outcome(Added, refusals),
-        })
-    }
-
-    /// Sends a request, and returns the reasons if the server refuses it. A dry run sends nothing,
-    /// and only checks for unknown targets.
-    async fn send(
-        &self,
-        request: &AdminRequest,
-        targets: &[Address],
-        client: &AdminClient,
-    ) -> Result<Vec<String>, CliError> {
-        if self.dry_run {
-            let unknown = targets.iter().filter(|target| self.is_unknown(target));
-            return Ok(unknown
-                .map(|target| format!("there is no account {target}"))
-                .collect());
+        } => AdminRequest::forward_set(address, targets, keep_copy).request,
+        Change::CatchAll { domain, target } => AdminRequest::DomainCatchAll {
+            domain,
+            target: Some(target),
+        },
+        Change::SendAs { address, grantee } => {
+            DelegationRequest::send_as_add(grantee, address).request
         }
-        match client.call(request).await {
-            // The next sync from LDAP undoes the change.
-            Ok(AdminReply::Noted { note, .. }) => Ok(vec![note]),
-            Ok(_) => Ok(Vec::new()),
-            Err(AdminClientError::Refused(reason)) => Ok(vec![reason]),
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    fn is_account(&self, address: &Address) -> bool {
-        self.accounts.contains(&address.to_lowercase())
-    }
-
-    fn is_unknown(&self, target: &Address) -> bool {
-        let mut user = target.to_lowercase();
-        let exists = |user: &Address| {
-            self.is_account(user)
-                || self.aliases.contains_key(user)
-                || self.planned_aliases.contains(user)
-                || ["postmaster", "abuse"].contains(&user.local.as_str())
-        };
-        if !exists(&user)
-            && let Some((local, _)) = user.local.split_subaddress('+')
-        {
-            user.local = local;
-        }
-        let takes_only_users =
-            |known: &DomainInfo| known.catch_all.is_none() && known.backend.is_none();
-        !exists(&user) && self.domains.get(&user.domain).is_some_and(takes_only_users)
+    };
+    match client.call(&request).await {
+        Ok(AdminReply::Noted { note, .. }) => Ok(ImportOutcome::noted(outcome.result, note)),
+        Ok(_) => Ok(outcome),
+        Err(error) => refusal(error).map(failed),
     }
 }
 
-fn outcome(success: ImportResult, refusals: Vec<String>) -> ImportOutcome {
-    ImportOutcome {
-        result: if refusals.is_empty() { success } else { Failed },
-        notes: refusals,
+/// Returns the outcome of a change of forwarding that must not be made.
+async fn existing_forwarding(
+    change: &Change,
+    client: &AdminClient,
+) -> Result<Option<ImportOutcome>, CliError> {
+    let Change::Forwarding {
+        address,
+        targets,
+        keep_copy,
+    } = change
+    else {
+        return Ok(None);
+    };
+    let present = match client.send(AdminRequest::sieve_show(address.clone())).await {
+        Ok((sieve, _)) => sieve.forwarding,
+        Err(error) => return Ok(Some(failed(refusal(error)?))),
+    };
+    if present.targets == *targets && present.keep_copy == *keep_copy {
+        return Ok(Some(ImportOutcome::new(Unchanged)));
     }
+    let note = format!("keeps its existing forwarding {present}");
+    Ok((!present.targets.is_empty()).then(|| ImportOutcome::noted(Skipped, note)))
 }
 
-fn no_domain(domain: &Domain) -> ImportOutcome {
-    failed(format!(
-        "there is no domain {domain}; add it: mailrook domain add {domain}"
-    ))
+async fn add_alias(
+    address: &Address,
+    targets: &[Address],
+    outcome: ImportOutcome,
+    client: &AdminClient,
+) -> Result<ImportOutcome, CliError> {
+    let add =
+        |targets: Vec<Address>| client.send(AdminRequest::alias_add(address.clone(), targets));
+    match add(targets.to_vec()).await {
+        // A note says that the next sync from LDAP undoes the change.
+        Ok(note) => return Ok(note.map_or(outcome, failed)),
+        Err(AdminClientError::Refused(_)) => {}
+        Err(error) => return Err(error.into()),
+    }
+    // The server knows more than the model, such as the domains outside the caller's role. One
+    // refused target must not cost a list its other members.
+    let mut omissions = Omissions::default();
+    for target in targets {
+        if let Err(error) = add(vec![target.clone()]).await {
+            omissions.add(target, refusal(error)?);
+        }
+    }
+    Ok(omissions.report(outcome))
+}
+
+/// Returns the reason for a refusal. Any other error stops the import.
+fn refusal(error: AdminClientError) -> Result<String, CliError> {
+    match error {
+        AdminClientError::Refused(reason) => Ok(reason),
+        error => Err(error.into()),
+    }
 }

@@ -1,20 +1,19 @@
 //! Tables with a header row: spreadsheets, and database exports such as PostfixAdmin's `mailbox`
 //! and `alias`. The header determines the separator and the meaning of each column.
 
-use csv::{ReaderBuilder, StringRecord};
 use mailrook_admin_api::ImportedAccount;
 use mailrook_types::{Address, Domain};
 
-use super::{AccountFile, Defaults, Entry, values};
+use super::{AccountFile, Defaults, Entry, csv_record, values};
 
-const SEPARATORS: [u8; 4] = *b",;\t|";
+const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
 /// Number of lines to search for the header row, which title lines may precede.
 const HEADER_LINES_MAX: usize = 20;
 /// NULL, as MySQL and PostgreSQL export it.
 const NULLS: [&str; 2] = ["NULL", "\\N"];
 
 /// Accepted names of each column, without case or punctuation; the preferred name is first.
-const NAMES: [(Column, &str); 14] = [
+const NAMES: [(Column, &str); 15] = [
     (
         Column::Address,
         "address emailaddress email mailaddress primaryemail emailadresse mailadresse mail username \
@@ -33,9 +32,13 @@ const NAMES: [(Column, &str); 14] = [
     ),
     (Column::Quota, "quota storagequota quotasize kontingent"),
     (Column::Messages, "quotamessages messagequota maxmessages"),
-    (Column::Active, "active enabled status aktiv"),
-    (Column::Disabled, "disabled locked suspended gesperrt"),
+    (Column::Active, "active enabled status aktiv accountenabled"),
+    (
+        Column::Disabled,
+        "disabled locked suspended gesperrt blockcredential",
+    ),
     (Column::Aliases, "aliases alias aliase"),
+    (Column::ProxyAddresses, "proxyaddresses"),
     (
         Column::Targets,
         "goto destination targets target forwarding",
@@ -57,6 +60,8 @@ enum Column {
     Active,
     Disabled,
     Aliases,
+    /// Aliases in Microsoft's syntax.
+    ProxyAddresses,
     /// Alias targets. A table with this column lists aliases rather than accounts.
     Targets,
     Backend,
@@ -66,7 +71,7 @@ enum Column {
 /// Layout of a table.
 struct Header {
     line: usize,
-    separator: u8,
+    separator: char,
     titles: Vec<String>,
     columns: Vec<(Column, usize)>,
     quota_unit: Option<String>,
@@ -77,64 +82,49 @@ struct Header {
 /// Row of a table.
 struct Cells<'a> {
     header: &'a Header,
-    record: &'a StringRecord,
+    record: &'a [String],
     line: usize,
     defaults: &'a Defaults,
 }
 
 /// Parses a table; `None` if the text has no header row.
-pub(super) fn parse(text: &str, defaults: &Defaults) -> Result<Option<AccountFile>, String> {
-    let Some(header) = Header::find(text) else {
-        return Ok(None);
-    };
+pub(super) fn parse(text: &str, defaults: &Defaults) -> Option<AccountFile> {
+    let header = Header::find(text)?;
     let mut file = AccountFile::default();
     for (index, title) in header.titles.iter().enumerate() {
         if !title.is_empty() && !header.columns.iter().any(|(_, used)| *used == index) {
             file.ignored.insert(title.clone());
         }
     }
-    let above: usize = (text.split_inclusive('\n').take(header.line))
-        .map(str::len)
-        .sum();
-    let body = &text[above..];
-    let (mut line, mut counted) = (header.line + 1, 0);
-    for record in reader(body, header.separator).into_records() {
-        let record = record.map_err(|_| format!("the table is malformed after line {line}"))?;
-        // The reader's position includes the empty lines before a record.
-        let start = record.position().map_or(counted, |at| at.byte() as usize);
-        let start = body.len() - body[start..].trim_start_matches('\n').len();
-        line += body[counted..start].matches('\n').count();
-        counted = start;
-        let cells = Cells {
-            header: &header,
-            record: &record,
-            line,
-            defaults,
-        };
-        if cells.is_filler() {
-            continue;
+    let mut body = text;
+    for (line, above) in (1..=header.line).zip(text.split_inclusive('\n')) {
+        if above.contains('@') {
+            file.skip(line, "", "precedes the header row");
         }
-        let read = cells
-            .check_shape()
-            .and_then(|()| match header.index(Column::Targets) {
-                Some(_) => cells.read_alias(&mut file),
-                None => cells.read_account(&mut file),
-            });
-        if let Err(reason) = read {
-            let address = cells.check_shape().and_then(|()| cells.address());
-            file.fail(line, address.ok().as_ref(), reason);
-        }
+        body = &body[above.len()..];
     }
-    Ok(Some(file))
-}
-
-fn reader(text: &str, separator: u8) -> csv::Reader<&[u8]> {
-    let mut builder = ReaderBuilder::new();
-    builder
-        .delimiter(separator)
-        .has_headers(false)
-        .flexible(true);
-    builder.from_reader(text.as_bytes())
+    let mut line = header.line + 1;
+    while !body.is_empty() {
+        let rest = match csv_record::read(body, header.separator, header.is_padded) {
+            Ok((record, rest)) => {
+                let cells = Cells {
+                    header: &header,
+                    record: &record,
+                    line,
+                    defaults,
+                };
+                cells.read(&mut file);
+                rest
+            }
+            Err(reason) => {
+                file.fail(line, None, reason.to_owned());
+                body.split_once('\n').map_or("", |(_, rest)| rest)
+            }
+        };
+        line += body[..body.len() - rest.len()].matches('\n').count();
+        body = rest;
+    }
+    Some(file)
 }
 
 impl Header {
@@ -159,8 +149,8 @@ impl Header {
         best.filter(|header| header.titles.len() > 1 || header.line == first)
     }
 
-    fn parse(number: usize, line: &str, separator: u8) -> Option<Header> {
-        let record = reader(line, separator).into_records().next()?.ok()?;
+    fn parse(number: usize, line: &str, separator: char) -> Option<Header> {
+        let (record, _) = csv_record::read(line, separator, false).ok()?;
         let titles: Vec<String> = record.iter().map(|title| title.trim().to_owned()).collect();
         if line.contains('@') || titles.iter().all(|title| title.contains(':')) {
             return None;
@@ -177,7 +167,8 @@ impl Header {
         let mut header = Header {
             line: number,
             separator,
-            is_padded: record.iter().any(|title| title != title.trim()),
+            is_padded: record.iter().any(|title| title != title.trim())
+                || line.contains(&format!("{separator} \"")),
             titles,
             columns,
             quota_unit: None,
@@ -229,18 +220,37 @@ fn name_and_unit(title: &str) -> (String, Option<String>) {
 }
 
 impl Cells<'_> {
-    /// True for empty rows, comments, separator lines, and repetitions of the header.
-    fn is_filler(&self) -> bool {
-        let cells = || self.record.iter().map(str::trim);
-        cells().all(|cell| cell.chars().all(|c| matches!(c, '-' | '+')))
-            || cells().next().is_some_and(|cell| cell.starts_with('#'))
+    /// Adds the row to the file. Only a row without data leaves no trace in the report.
+    fn read(&self, file: &mut AccountFile) {
+        let cells = || self.record.iter().map(|cell| cell.trim());
+        let first = cells().next().unwrap_or_default();
+        let is_comment = first.starts_with('#') && !values::is_formula_error(first);
+        if cells().all(|cell| cell.chars().all(|c| matches!(c, '-' | '+')))
             || cells().eq(self.header.titles.iter().map(String::as_str))
+            || (is_comment && !first.contains('@') && cells().skip(1).all(str::is_empty))
+        {
+            return;
+        }
+        let address = self.check_shape().and_then(|()| self.address()).ok();
+        if is_comment {
+            let name = address.as_ref().map(Address::to_string).unwrap_or_default();
+            return file.skip(self.line, &name, "begins with #, which marks a comment");
+        }
+        let read = self
+            .check_shape()
+            .and_then(|()| match self.header.index(Column::Targets) {
+                Some(_) => self.read_alias(file),
+                None => self.read_account(file),
+            });
+        if let Err(reason) = read {
+            file.fail(self.line, address.as_ref(), reason);
+        }
     }
 
     /// Rejects a row whose cells may be in the wrong columns, or that has absorbed later rows.
     fn check_shape(&self) -> Result<(), String> {
         let width = self.header.titles.len();
-        let separator = char::from(self.header.separator);
+        let separator = self.header.separator;
         if self
             .record
             .iter()
@@ -252,10 +262,22 @@ impl Cells<'_> {
                  double quotes"
             ));
         }
+        let credentials = [Column::Address, Column::Password].map(|column| self.get(column));
+        let credentials = credentials.map(Option::unwrap_or_default);
+        if credentials.into_iter().any(values::is_formula_error) {
+            return Err("the address or password is a spreadsheet's error value".to_owned());
+        }
+        // A stray quote in a later row may close one that was left open.
         let is_row = |line: &str| line.contains('@') && line.split(separator).count() >= width;
-        let has_rows = |cell: &str| cell.lines().skip(1).any(is_row);
-        match self.record.iter().any(has_rows) {
-            true => Err("a double quote is not closed, and hides the following rows".to_owned()),
+        let has_rows = self
+            .record
+            .iter()
+            .any(|cell| cell.lines().skip(1).any(is_row));
+        match has_rows || credentials.iter().any(|cell| cell.contains('\n')) {
+            true => Err(format!(
+                "a double quote is not closed, and hides the rows up to line {}",
+                self.line + self.record.concat().matches('\n').count()
+            )),
             false => Ok(()),
         }
     }
@@ -264,7 +286,7 @@ impl Cells<'_> {
         let cell = self
             .record
             .get(self.header.index(column)?)
-            .unwrap_or_default();
+            .map_or("", String::as_str);
         Some(if NULLS.contains(&cell.trim()) {
             ""
         } else {
@@ -325,10 +347,7 @@ impl Cells<'_> {
         let mut account = ImportedAccount::new(self.address()?);
         account.name = self.name();
         let user = self.get(Column::Address).unwrap_or_default();
-        let password = match self.header.is_padded {
-            true => self.get(Column::Password),
-            false => self.raw(Column::Password),
-        };
+        let password = self.raw(Column::Password);
         let scheme = self.defaults.scheme.as_deref();
         account.password = values::password(password.unwrap_or_default(), scheme, user)?;
         let unit = self.header.quota_unit.as_deref();
@@ -351,9 +370,13 @@ impl Cells<'_> {
         }
         let owner = account.address.clone();
         file.push(self.line, Entry::Account(account));
-        for alias in self.list(Column::Aliases) {
+        let proxies = values::proxy_addresses(self.get(Column::ProxyAddresses).unwrap_or_default());
+        for alias in self.list(Column::Aliases).chain(proxies) {
             match values::address(alias, Some(&owner.domain)) {
                 Ok(address) if address.to_lowercase() == owner.to_lowercase() => {}
+                Ok(address) if address.domain.as_str().ends_with(".onmicrosoft.com") => {
+                    file.skip(self.line, alias, "the domain belongs to Microsoft");
+                }
                 Ok(address) => {
                     let alias = Entry::Alias {
                         address,

@@ -5,8 +5,12 @@
 
 mod aliases;
 mod csv_file;
+pub(crate) mod csv_record;
+mod directory;
+mod order;
 mod passwd_file;
 mod report;
+pub(crate) mod site;
 #[cfg(test)]
 mod tests;
 pub(crate) mod text;
@@ -21,7 +25,8 @@ use std::{
 
 use clap::Args;
 use mailrook_admin_api::{
-    AdminRequest, IMPORTED_ACCOUNTS_MAX, ImportOutcome, ImportResult, ImportedAccount,
+    AdminRequest, HostingRequest, IMPORTED_ACCOUNTS_MAX, ImportOutcome, ImportResult,
+    ImportedAccount,
 };
 use mailrook_types::{Address, Domain};
 
@@ -29,6 +34,9 @@ use super::{CliError, Context, alias, counted};
 
 /// Maximum size of an import file: enough for a million accounts.
 const FILE_BYTES_MAX: u64 = 256 << 20;
+
+/// Line number of a row that does not come from one file.
+const NO_LINE: usize = 0;
 
 /// Arguments of `mailrook account import`.
 #[derive(Debug, Args)]
@@ -89,6 +97,15 @@ enum Entry {
         domain: Domain,
         target: Address,
     },
+    Domain {
+        domain: Domain,
+        alias_of: Option<Domain>,
+    },
+    SendAs {
+        address: Address,
+        /// An account, or `address` itself for the members of that alias.
+        grantee: Address,
+    },
     /// A row that is not imported, with its name if that is safe to print.
     Other(Option<String>),
 }
@@ -105,6 +122,16 @@ pub fn run(arguments: &ImportArguments, context: &Context) -> Result<(), CliErro
     }
     let mut file = parse(&text.content, &arguments.defaults).map_err(refused)?;
     let stopped = import(&mut file.rows, arguments.dry_run, context);
+    finish(&file, stopped, arguments.dry_run, context)
+}
+
+/// Prints the report, and fails if the import was stopped or any row has failed.
+fn finish(
+    file: &AccountFile,
+    stopped: Result<(), CliError>,
+    dry_run: bool,
+    context: &Context,
+) -> Result<(), CliError> {
     let has_succeeded = |row: &Row| {
         !matches!(
             report::result(row),
@@ -113,14 +140,14 @@ pub fn run(arguments: &ImportArguments, context: &Context) -> Result<(), CliErro
     };
     // If the server refused to begin, its reason says it all.
     if stopped.is_ok() || file.rows.iter().any(has_succeeded) {
-        report::print(&file, arguments.dry_run, context);
+        report::print(file, dry_run, context);
     }
     stopped?;
     let has_failed = |row: &&Row| report::result(row) == ImportResult::Failed;
     match file.rows.iter().filter(has_failed).count() as u64 {
         0 => Ok(()),
         failed => Err(CliError::Refused(format!(
-            "{} failed; correct the file and import it again",
+            "{} failed; correct the causes, and run the command again",
             counted(failed, "item", "items")
         ))),
     }
@@ -142,7 +169,7 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 fn parse(text: &str, defaults: &Defaults) -> Result<AccountFile, String> {
-    let mut file = match csv_file::parse(text, defaults)? {
+    let mut file = match csv_file::parse(text, defaults) {
         Some(file) => file,
         None if passwd_file::is_plausible(text) => passwd_file::parse(text, defaults),
         None => {
@@ -245,7 +272,41 @@ fn import(rows: &mut [Row], dry_run: bool, context: &Context) -> Result<(), CliE
             **slot = Some(outcome);
         }
     }
-    aliases::import(rows, aliases, dry_run, context)
+    if dry_run {
+        apply_account_limits(rows, context)?;
+    }
+    if rows.iter().all(|row| row.outcome.is_some()) {
+        return Ok(());
+    }
+    let directory = aliases::fetch_directory(rows, aliases, context)?;
+    aliases::import(rows, directory, dry_run, context)
+}
+
+/// Fails the new accounts that exceed their domain's limit. In a dry run, the server cannot do that,
+/// because it sees one batch at a time.
+fn apply_account_limits(rows: &mut [Row], context: &Context) -> Result<(), CliError> {
+    let mut added: HashMap<Domain, Vec<&mut Row>> = HashMap::new();
+    for row in rows {
+        if let (Entry::Account(account), ImportResult::Added) = (&row.entry, report::result(row)) {
+            let domain = account.address.domain.clone();
+            added.entry(domain).or_default().push(row);
+        }
+    }
+    for (domain, rows) in added {
+        let usage = match context.send(HostingRequest::usage(domain.clone())) {
+            // An older server has neither limits nor this request.
+            Err(CliError::Refused(_)) => continue,
+            usage => usage?,
+        };
+        let max = usage.limits.accounts.unwrap_or(u64::MAX);
+        for (count, row) in (usage.accounts..).zip(rows) {
+            if count >= max {
+                let reason = format!("limit reached: {domain} may have {max} accounts");
+                row.outcome = Some(failed(reason));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn failed(reason: impl Into<String>) -> ImportOutcome {
@@ -265,7 +326,7 @@ impl AccountFile {
     fn skip(&mut self, line: usize, name: &str, reason: &str) {
         self.rows.push(Row {
             line,
-            entry: Entry::Other(Some(name.to_owned())),
+            entry: Entry::Other((!name.is_empty()).then(|| name.to_owned())),
             outcome: Some(ImportOutcome::noted(ImportResult::Skipped, reason)),
         });
     }

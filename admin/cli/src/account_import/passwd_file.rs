@@ -105,8 +105,8 @@ fn read_extra_fields(
         // Further quota rules are numbered.
         let key = name.trim_start_matches("userdb_");
         match key.trim_end_matches(|c: char| c.is_ascii_digit()) {
-            // Dovecot does not look at the value of this flag.
-            "nologin" => account.disabled = true,
+            // Dovecot does not look at the value of these flags.
+            "nologin" | "fail" => account.disabled = true,
             "quota_rule" if value.starts_with("*:") => {
                 read_quota_rule(&value[2..], account)?;
             }

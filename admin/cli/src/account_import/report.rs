@@ -8,7 +8,7 @@ use mailrook_foreign_hashes::ForeignHash;
 use mailrook_types::Address;
 use serde_json::{Map, Value, json};
 
-use super::{AccountFile, Entry, Row};
+use super::{AccountFile, Entry, NO_LINE, Row};
 use crate::{Context, human_bytes, table};
 
 const RESULTS: [(ImportResult, &str); 5] = [
@@ -29,8 +29,13 @@ pub(super) fn print(file: &AccountFile, dry_run: bool, context: &Context) {
         "ignored_fields": file.ignored,
     });
     context.output.print(&value, || {
-        let rows: Vec<_> = file.rows.iter().map(to_cells).collect();
-        let mut text = table(&["LINE", "ADDRESS", "RESULT", "DETAILS"], &rows, "") + "\n";
+        let first = usize::from(file.rows.iter().all(|row| row.line == NO_LINE));
+        let rows = Vec::from_iter(file.rows.iter().map(|row| to_cells(row).split_off(first)));
+        let mut text = table(
+            &["LINE", "ADDRESS", "RESULT", "DETAILS"][first..],
+            &rows,
+            "",
+        ) + "\n";
         if !file.ignored.is_empty() {
             let names: Vec<&str> = file.ignored.iter().map(String::as_str).collect();
             text += &format!("Ignored fields: {}.\n", names.join(", "));
@@ -61,6 +66,18 @@ pub(super) fn describe(entry: &Entry) -> Vec<String> {
             return vec![format!("to {}", targets.join(", "))];
         }
         Entry::CatchAll { target, .. } => return vec![format!("to {target}")],
+        Entry::Domain { alias_of, .. } => {
+            return vec![match alias_of {
+                Some(primary) => format!("alias domain of {primary}"),
+                None => "domain".to_owned(),
+            }];
+        }
+        Entry::SendAs { address, grantee } => {
+            return vec![match grantee == address {
+                true => "send-as for its members".to_owned(),
+                false => format!("send-as for {grantee}"),
+            }];
+        }
         Entry::Other(_) => return Vec::new(),
     };
     let limit = |limit: Option<u64>| limit.filter(|limit| *limit > 0);
@@ -89,10 +106,11 @@ pub(super) fn describe(entry: &Entry) -> Vec<String> {
 
 pub(super) fn name(entry: &Entry) -> Option<String> {
     match entry {
-        Entry::Account(ImportedAccount { address, .. }) | Entry::Alias { address, .. } => {
-            Some(address.to_string())
-        }
+        Entry::Account(ImportedAccount { address, .. })
+        | Entry::Alias { address, .. }
+        | Entry::SendAs { address, .. } => Some(address.to_string()),
         Entry::CatchAll { domain, .. } => Some(format!("@{domain}")),
+        Entry::Domain { domain, .. } => Some(domain.to_string()),
         Entry::Other(name) => name.clone(),
     }
 }
@@ -137,9 +155,11 @@ fn to_json(row: &Row) -> Value {
         }),
         Entry::Alias { targets, .. } => json!({"kind": "alias", "targets": targets}),
         Entry::CatchAll { target, .. } => json!({"kind": "catch-all", "targets": [target]}),
+        Entry::Domain { alias_of, .. } => json!({"kind": "domain", "alias_of": alias_of}),
+        Entry::SendAs { grantee, .. } => json!({"kind": "send-as", "grantee": grantee}),
         Entry::Other(_) => json!({"kind": null}),
     };
-    value["line"] = json!(row.line);
+    value["line"] = json!((row.line != NO_LINE).then_some(row.line));
     value["address"] = json!(name(&row.entry));
     value["result"] = json!(result(row));
     value["notes"] = json!(notes(row));

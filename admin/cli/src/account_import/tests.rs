@@ -167,6 +167,7 @@ fn a_damaged_row_fails_alone_and_shows_no_password() {
         "5 d@a.test Failed: the quota \"500\" has no unit",
         "6 e@a.test password PLAIN; quota 1.0 GB",
         "7 - Failed: a double quote is not closed",
+        "8 g@a.test password PLAIN",
     ];
     assert_eq!(found.len(), expected.len());
     for (line, start) in found.iter().zip(expected) {
@@ -272,4 +273,100 @@ fn names_come_from_one_column_from_two_or_from_gecos() {
     let aliases = b"address,goto,name\nall@a.test,a@a.test,Everybody\n";
     let ignored = file(aliases, &plaintext()).unwrap().ignored;
     assert_eq!(Vec::from_iter(ignored), ["name"]);
+}
+
+#[test]
+fn every_line_with_data_is_in_the_report() {
+    let defaults = Defaults {
+        domain: Domain::parse("a.test").ok(),
+        ..plaintext()
+    };
+    let rows = [
+        "#N/A;ben;pw",
+        "#Sales;eve;pw",
+        "x;ann;\"open",
+        "x;bob",
+        "\"x\";joe;\"pw\"",
+    ];
+    for number in 0..125 {
+        let body = [1, 5, 25].map(|unit| rows[number / unit % 5]).join("\n");
+        let text = format!("department;user;password\n{body}");
+        let rows = file(text.as_bytes(), &defaults).unwrap().rows;
+        let numbers = Vec::from_iter(rows.iter().map(|row| row.line));
+        assert_eq!(numbers, [2, 3, 4], "{text}");
+    }
+    let text = "team;user;password\n#N/A;ben;pw\n#Sales;eve;pw\nx;joe;#N/A\nx;ann;\"a\nx;bob;b\"\n";
+    let expected = [
+        "2 ben@a.test password PLAIN",
+        "3 eve@a.test Skipped: begins with #, which marks a comment",
+        "4 - Failed: the address or password is a spreadsheet's error value",
+        "5 - Failed: a double quote is not closed, and hides the rows up to line 6",
+    ];
+    assert_eq!(lines(text, &defaults), expected);
+}
+
+#[test]
+fn only_quotes_around_a_whole_password_are_removed() {
+    for (text, expected) in [
+        ("email\tpw\na@a.test\t\"Quoted\"-123\n", "\"Quoted\"-123"),
+        ("email, pw\na@a.test, \"Secret\"\n", "Secret"),
+        ("email,pw\na@a.test, \"Se,cret\"\n", "Se,cret"),
+    ] {
+        let rows = file(text.as_bytes(), &plaintext()).unwrap().rows;
+        let Entry::Account(ImportedAccount {
+            password: Some(ImportedSecret::Plaintext(password)),
+            ..
+        }) = &rows[0].entry
+        else {
+            panic!("{rows:?}");
+        };
+        assert_eq!(password.reveal(), expected);
+    }
+}
+
+#[test]
+fn the_passwd_field_fail_disables_the_account() {
+    let found = lines("a@a.test:pw::::::fail\n", &plaintext());
+    assert_eq!(found, ["1 a@a.test password PLAIN; disabled"]);
+}
+
+#[test]
+fn microsoft_exports_give_blocked_users_and_proxy_addresses() {
+    let text = "Block credential,Proxy addresses,User principal name\n\
+                True,SMTP:a@a.test+X500:/o=Org/cn=A B+smtp:x+y@a.test+SIP:s@a.test,a@a.test\n\
+                False,smtp:b@t.onmicrosoft.com;SMTP:bo@a.test,b@a.test\n";
+    let expected = [
+        "2 a@a.test no password; disabled",
+        "2 x+y@a.test to a@a.test",
+        "3 b@a.test no password",
+        "3 b@t.onmicrosoft.com Skipped: the domain belongs to Microsoft",
+        "3 bo@a.test to b@a.test",
+    ];
+    assert_eq!(lines(text, &plaintext()), expected);
+}
+
+#[test]
+fn aliases_keep_their_valid_targets_and_name_the_others() {
+    let many = Vec::from_iter((1..=502).map(|n| format!("u{n}@b.test"))).join(" ");
+    let text = format!(
+        "address,goto\nall@a.test,one gone\none@a.test,two\ntwo@a.test,one ann\nbig@a.test,{many}\n"
+    );
+    let mut rows = file(text.as_bytes(), &plaintext()).unwrap().rows;
+    let ann = Address::parse("ann@a.test").unwrap();
+    let mut directory = directory::Directory::default();
+    directory.domains.entry(ann.domain.clone()).or_default();
+    directory.accounts.insert(ann);
+    let mut notes = Vec::new();
+    while let Some(&at) = order::next_batch(&rows, &directory).first() {
+        let decision = directory.decide(&rows[at].entry);
+        assert!(decision.change.is_some(), "{:?}", decision.outcome);
+        notes.extend(decision.outcome.notes.clone());
+        rows[at].outcome = Some(decision.outcome);
+    }
+    let expected = [
+        "left out u501@b.test, u502@b.test: an alias has at most 500 targets, so nest several aliases",
+        "left out one@a.test: no such account or alias",
+        "left out gone@a.test: no such account or alias",
+    ];
+    assert_eq!(notes, expected);
 }

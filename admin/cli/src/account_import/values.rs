@@ -65,6 +65,33 @@ pub(super) fn address(text: &str, domain: Option<&Domain>) -> Result<Address, St
     }
 }
 
+/// Returns the SMTP addresses in a list such as `SMTP:a@x.org+smtp:b+c@x.org+SIP:a@x.org`.
+/// Microsoft's tools separate the items with `+`, `;`, `,` or spaces.
+pub(super) fn proxy_addresses(mut list: &str) -> Vec<&str> {
+    let separators = ['+', ';', ',', ' ', '\n', '"'];
+    let mut addresses = Vec::new();
+    while let Some(at) = list.find('@') {
+        let end = list[at..]
+            .find(separators)
+            .map_or(list.len(), |len| at + len);
+        // Items without an `@`, such as X.500 names, may precede the type.
+        let (kind, address) = list[..end]
+            .rsplit_once(':')
+            .unwrap_or(("smtp", &list[..end]));
+        if kind.to_ascii_lowercase().ends_with("smtp") {
+            addresses.push(address.trim_start_matches(separators));
+        }
+        list = &list[end..];
+    }
+    addresses
+}
+
+/// True for a spreadsheet's error value, such as `#N/A` or `#REF!`, in English or German.
+pub(super) fn is_formula_error(cell: &str) -> bool {
+    let names = "#N/A #REF! #VALUE! #NAME? #DIV/0! #NUM! #NULL! #NV #BEZUG! #WERT! #ZAHL!";
+    names.split(' ').any(|name| name == cell.trim())
+}
+
 /// Parses a password field. `user` is the login name as it appears in the file.
 pub(super) fn password(
     field: &str,

@@ -5,7 +5,6 @@
 
 use std::{collections::HashMap, path::Path};
 
-use csv::{ReaderBuilder, StringRecord};
 use mailrook_admin_api::{MigrationAccount, MigrationExceptions, Secret};
 use mailrook_types::Address;
 
@@ -64,7 +63,7 @@ fn parse(bytes: &[u8]) -> Result<Vec<MigrationAccount>, String> {
     for (number, line) in lines {
         // An address has no separator, so the first one in the line is the right one.
         let model = header_row.unwrap_or(line);
-        match columns.account(&cells(line, model)) {
+        match cells(line, model).and_then(|cells| columns.account(&cells)) {
             Ok(account) => match positions.get(&account.user.to_lowercase()) {
                 None => {
                     positions.insert(account.user.to_lowercase(), accounts.len());
@@ -94,14 +93,9 @@ fn parse(bytes: &[u8]) -> Result<Vec<MigrationAccount>, String> {
 }
 
 /// Splits `line` into cells, using the first separator character that occurs in `model`.
-fn cells(line: &str, model: &str) -> StringRecord {
+fn cells(line: &str, model: &str) -> Result<Vec<String>, &'static str> {
     let separator = model.chars().find(|c| SEPARATORS.contains(c));
-    let mut builder = ReaderBuilder::new();
-    builder
-        .delimiter(separator.map_or(b',', |separator| separator as u8))
-        .has_headers(false);
-    let record = builder.from_reader(line.as_bytes()).into_records().next();
-    record.and_then(Result::ok).unwrap_or_default()
+    account_import::csv_record::read(line, separator.unwrap_or(','), true).map(|(cells, _)| cells)
 }
 
 impl Columns {
@@ -112,7 +106,8 @@ impl Columns {
             let letters = title.chars().filter(|c| c.is_alphanumeric());
             letters.flat_map(char::to_lowercase).collect()
         };
-        let names: Vec<String> = cells(line, line).iter().map(name).collect();
+        let row = cells(line, line).ok()?;
+        let names: Vec<String> = row.iter().map(|title| name(title)).collect();
         let position = |titles: &str| {
             let mut titles = titles.split(' ');
             titles.find_map(|title| names.iter().position(|name| name == title))
@@ -126,7 +121,7 @@ impl Columns {
         })
     }
 
-    fn account(&self, record: &StringRecord) -> Result<MigrationAccount, &'static str> {
+    fn account(&self, record: &[String]) -> Result<MigrationAccount, &'static str> {
         let cell = |at: Option<usize>| {
             let cell = record.get(at?)?.trim();
             (!cell.is_empty()).then_some(cell)

@@ -1,5 +1,6 @@
 //! `mailrook migrate`: moves accounts from another mail server into this cluster.
 
+mod aliases;
 mod change;
 mod config;
 mod list_file;
@@ -81,6 +82,13 @@ pub enum Command {
          with a list of all that was\nnot translated."
     )]
     Config(config::Arguments),
+    /// Import Postfix's aliases, alias domains, forwarding and send-as rights
+    #[command(
+        after_help = "Examples:\n  mailrook migrate aliases --postfix /etc/postfix --dry-run\n  mailrook \
+         migrate aliases --postfix /etc/postfix\n\nImport the accounts first. The command only adds, \
+         and can be repeated.\nExits with status 1 if anything was left out."
+    )]
+    Aliases(aliases::Arguments),
     /// Set the combined rate limit of all migrations
     #[command(after_help = "Example:\n  mailrook migrate rate 20MB")]
     Rate {
@@ -114,6 +122,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             change::run(MigrationAction::Finish { force }, &arguments, context)
         }
         Command::Config(arguments) => config::run(&arguments, context),
+        Command::Aliases(arguments) => aliases::run(&arguments, context),
         Command::Rate { rate } => start::set_rate(rate, context),
     }
 }

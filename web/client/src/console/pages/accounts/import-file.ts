@@ -21,8 +21,8 @@ const HEADINGS = {
   surname: "lastname surname familyname nachname",
   password: "password passwordhash passwd pass pw hash crypt passwort kennwort",
   quota: "quota storagequota quotasize kontingent",
-  active: "active enabled status aktiv",
-  disabled: "disabled locked suspended gesperrt",
+  active: "active enabled status aktiv accountenabled",
+  disabled: "disabled locked suspended gesperrt blockcredential",
 };
 type Column = keyof typeof HEADINGS;
 

@@ -1,0 +1,65 @@
+//! Splits a row of a table into cells (RFC 4180 §2).
+//!
+//! A cell may be a password, so no quote is dropped on a guess. Quotes that do not enclose a whole
+//! cell are part of it, as in the output of `mysql --batch`, and one that is not closed is an error.
+
+const UNCLOSED: &str =
+    "a double quote is not closed; enclose the whole cell in quotes, and double those within it";
+
+/// Reads the first row of `text`, and returns its cells and the text after it. If `is_padded`,
+/// spaces around a cell without quotes are dropped.
+pub(crate) fn read(
+    mut text: &str,
+    separator: char,
+    is_padded: bool,
+) -> Result<(Vec<String>, &str), &'static str> {
+    let ends = [separator, '\n'];
+    let mut cells = Vec::new();
+    loop {
+        let quoted = text.trim_start_matches(' ').strip_prefix('"');
+        let (cell, rest) = match quoted.map(split_at_closing_quote).transpose()? {
+            Some((content, rest)) if rest.is_empty() || rest.starts_with(ends) => {
+                (content.replace("\"\"", "\""), rest)
+            }
+            Some((content, _)) if content.contains(ends) => return Err(UNCLOSED),
+            _ => {
+                let (cell, rest) = text.split_at(text.find(ends).unwrap_or(text.len()));
+                (if is_padded { cell.trim() } else { cell }.to_owned(), rest)
+            }
+        };
+        cells.push(cell);
+        match rest.strip_prefix(separator) {
+            Some(next) => text = next,
+            None => return Ok((cells, rest.strip_prefix('\n').unwrap_or(rest))),
+        }
+    }
+}
+
+/// Splits at the first quote that is not doubled, and drops the spaces after it.
+fn split_at_closing_quote(text: &str) -> Result<(&str, &str), &'static str> {
+    let mut at = 0;
+    loop {
+        at += text[at..].find('"').ok_or(UNCLOSED)?;
+        if !text[at + 1..].starts_with('"') {
+            return Ok((&text[..at], text[at + 1..].trim_start_matches(' ')));
+        }
+        at += 2;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_quoted_cell_reads_back_unchanged() {
+        let pieces = ["", "ä", "\"", ",", "\n", " "];
+        for number in 0..6_usize.pow(4) {
+            let cell = [1, 6, 36, 216]
+                .map(|unit| pieces[number / unit % 6])
+                .concat();
+            let text = format!("\"{0}\", \"{0}\" \nnext", cell.replace('"', "\"\""));
+            assert_eq!(read(&text, ',', true), Ok((vec![cell; 2], "next")));
+        }
+    }
+}
