@@ -1,6 +1,8 @@
 //! Delivery loop: runs the scripts and sends their actions to the shard. Repeats for recipients
 //! whose shard reports that the run relied on stale cached state.
 
+pub(crate) mod external;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem,

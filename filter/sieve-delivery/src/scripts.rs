@@ -185,6 +185,29 @@ impl ScriptCache {
 }
 
 impl Chain {
+    /// Builds a chain of the forwarding setting alone; `None` if it has no targets.
+    pub(crate) fn of_forwarding(forwarding: Forwarding) -> Option<Chain> {
+        let script = compiled(forwarding_script(&forwarding)?.as_bytes());
+        let own = ScriptSet {
+            forwarding,
+            ..ScriptSet::default()
+        };
+        let mut chain = Chain {
+            own: Some(Arc::new(own)),
+            ..Chain::default()
+        };
+        chain.push(
+            "forwarding".to_owned(),
+            Some(Setting::Forwarding),
+            &script,
+            true,
+        );
+        if let Some(last) = chain.scripts.last_mut() {
+            last.joins_next = false;
+        }
+        Some(chain)
+    }
+
     /// Sieve state of the account.
     pub(crate) fn state(&self) -> u64 {
         self.own.as_ref().map_or(0, |own| own.state)

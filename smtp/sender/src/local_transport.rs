@@ -6,6 +6,7 @@
 //! by a key derived from the queued message's id, or by the key of its transmission.
 
 mod direct_filing;
+mod external_accounts;
 mod resolution;
 mod results;
 
@@ -163,8 +164,7 @@ impl LocalTransport {
         }
         let mut results = self.deliver_here(attempt, resolved).await;
         if let Some(backends) = backends.filter(|_| !external.is_empty()) {
-            backends
-                .deliver(attempt, external, &mut results.results)
+            self.deliver_external(attempt, backends, external, &mut results.results)
                 .await;
         }
         results

@@ -69,7 +69,7 @@ impl RequestHandler {
                 return Ok(true);
             };
             after = Some(last.address.clone());
-            records.retain(|record| !record.enabled && record.home.is_here());
+            records.retain(|record| !record.enabled);
             for record in &records {
                 if findings.len() == REPORTED_MAX {
                     return Ok(false);

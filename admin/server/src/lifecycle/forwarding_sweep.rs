@@ -48,7 +48,7 @@ impl RequestHandler {
             let Some(last) = records.last() else { break };
             after = Some(last.address.clone());
             let mut tasks: Vec<ShardTask<'_, ()>> = Vec::new();
-            for record in records.iter().filter(|record| record.home.is_here()) {
+            for record in &records {
                 tasks.push((record.shard, Box::pin(self.bind_forwarding(record.id))));
             }
             let results = run_on_shards(tasks, READ_TIMEOUT).await;

@@ -72,13 +72,12 @@ impl RequestHandler {
         let (mut all, deadline) = (Forwardings::default(), Instant::now() + within);
         let mut after = None;
         loop {
-            let mut records = self.account_records(None, after.clone(), PAGE).await?;
+            let records = self.account_records(None, after.clone(), PAGE).await?;
             if records.is_empty() || Instant::now() >= deadline {
                 all.stopped_at = after.filter(|_| !records.is_empty());
                 return Ok(all);
             }
             after = records.last().map(|last| last.address.clone());
-            records.retain(|record| record.home.is_here());
             let mut reads: Vec<ShardTask<'_, Onward>> = Vec::new();
             for record in &records {
                 reads.push((record.shard, Box::pin(self.onward_of(record.id))));

@@ -1,5 +1,7 @@
 //! Delivery to back ends, and verification of their users, against the scripted hosts.
 
+mod forwarding;
+
 use std::time::Duration;
 
 use mailrook_store_api::{
@@ -129,6 +131,7 @@ impl Site {
         let srs = Arc::new(SrsRewriter::new(shared(), shared()));
         let local = LocalTransport::new(shared(), shared())
             .with_forwarding(shared(), srs)
+            .with_sieve(forwarding::sieve(&store))
             .with_backends(backends.clone());
         Site {
             connection: local.open(&domain("example.test")).await.unwrap(),
