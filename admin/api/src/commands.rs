@@ -18,14 +18,15 @@ use crate::{
     DnsRecord, DomainInfo, ErasureReport, Finding, FolderRestoreReply, FolderRestoreRequest,
     HistoryRange, HostingReply, HostingRequest, ImportOutcome, ImportedAccount, JournalReply,
     JournalRequest, LifecycleReply, LifecycleRequest, MailboxInfo, MailboxShare, MessageReply,
-    MessageRequest, MetricHistory, MigrationAccount, MigrationAction, MigrationInfo,
-    MigrationOutcome, NamespaceReply, NamespaceRequest, Overview, PasswordInfo, PasswordScope,
-    Permission, QueueAction, QueueCursor, QueueFilter, QueueOverview, QueuePage, QueuedJobName,
-    QueuedMessageInfo, QueuedMessageName, QueuedPreview, QueuedSubject, QuotaReply, QuotaRequest,
-    ReportReply, ReportRequest, RestoreReply, RestoreStep, RuleReply, RuleRequest, ScriptOwner,
-    Secret, SendingReply, SendingRequest, ServerHealth, ServerStatus, SessionDetail, SessionPage,
-    SessionProtocol, SessionsEnded, ShardLoad, ShardVerification, ShareGrantee, SieveScriptInfo,
-    SsoBindingInfo, Target, TraceReply, TraceRequest, UnreachedNode, UnreachedShard, VacationInfo,
+    MessageRequest, MetricHistory, MigrationAccount, MigrationAction, MigrationCheck,
+    MigrationInfo, MigrationOutcome, NamespaceReply, NamespaceRequest, Overview, PasswordInfo,
+    PasswordScope, Permission, QueueAction, QueueCursor, QueueFilter, QueueOverview, QueuePage,
+    QueuedJobName, QueuedMessageInfo, QueuedMessageName, QueuedPreview, QueuedSubject, QuotaReply,
+    QuotaRequest, ReportReply, ReportRequest, RestoreReply, RestoreStep, RuleReply, RuleRequest,
+    ScriptOwner, Secret, SendingReply, SendingRequest, ServerHealth, ServerStatus, SessionDetail,
+    SessionPage, SessionProtocol, SessionsEnded, ShardLoad, ShardVerification, ShareGrantee,
+    SieveScriptInfo, SsoBindingInfo, Target, TraceReply, TraceRequest, UnreachedNode,
+    UnreachedShard, VacationInfo,
     audit::{describe_quota, describe_rate, some},
     operation::operations,
 };
@@ -901,6 +902,19 @@ operations! {
             audit: !plan;
             subject: None;
             deadline: None;
+        }
+
+        /// Logs in to accounts at their back ends, and lists what a cutover would change for their
+        /// users. Accounts that this cluster hosts are left out. Exceptions do not apply.
+        MigrationCheck { accounts: Vec<MigrationAccount> } => {
+            operation: read "migration-check" in Migrations;
+            call: migration_check -> Vec<MigrationCheck>;
+            reply: MigrationChecks { migration_checks } => migration_checks;
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: None;
+            series: true;
         }
 
         /// Starts migrating accounts from their back ends, or retries their migrations.
@@ -1919,6 +1933,10 @@ pub enum AdminReply {
         /// True while all moves are paused.
         paused: bool,
         rate_bytes_per_second: Option<u64>,
+    },
+    /// Results of `migration-check`.
+    MigrationChecks {
+        migration_checks: Vec<MigrationCheck>,
     },
     /// Results of a migration request, one per account.
     MigrationOutcomes {

@@ -100,8 +100,8 @@ pub use mailrook_admin_types::*;
 pub use metric_history::{HistoryRange, MetricHistory, MetricPoint};
 pub use migration::{
     MIGRATION_BATCH_MAX, MIGRATION_PAGE_MAX, MIGRATION_PREVIEW_MAX, MigrationAccount,
-    MigrationAction, MigrationExceptions, MigrationInfo, MigrationOutcome, MigrationPreview,
-    MigrationState, MigrationSummary,
+    MigrationAction, MigrationCheck, MigrationExceptions, MigrationInfo, MigrationOutcome,
+    MigrationPreview, MigrationState, MigrationSummary,
 };
 pub use moves::{
     AccountMoveInfo, AccountMoveRequest, AccountMoveRequestOutcome, AccountMoveTarget, ShardLoad,

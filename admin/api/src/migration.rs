@@ -11,7 +11,8 @@ pub const MIGRATION_BATCH_MAX: usize = 200;
 /// Maximum number of migrations in a page of `migration-list`.
 pub const MIGRATION_PAGE_MAX: u32 = 1_000;
 
-/// Maximum number of accounts in a dry run of `migration-start`, which logs in to each of them.
+/// Maximum number of accounts in `migration-check` or a dry run of `migration-start`, which log in
+/// to each of them.
 pub const MIGRATION_PREVIEW_MAX: usize = 4;
 
 /// Account to migrate.
@@ -211,6 +212,23 @@ pub struct MigrationPreview {
     pub failures: Vec<String>,
     /// Adjustments that copying would require, such as renamed folders.
     pub notes: Vec<String>,
+}
+
+/// Changes that a cutover would cause for one user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct MigrationCheck {
+    pub user: Address,
+    /// Reason why the account could not be checked.
+    pub error: Option<String>,
+    /// Folder names, rights and scripts that would behave differently.
+    pub differences: Vec<String>,
+    /// Owners of the shared and public folders that the user sees or files into.
+    pub colleagues: Vec<Address>,
+    /// Public folders that the user sees.
+    pub public_folders: Vec<String>,
+    /// True if the public folders are copied with this account.
+    pub owns_public_folders: bool,
 }
 
 /// Summary of the migrations that have not ended.

@@ -28,7 +28,7 @@ use crate::{
 const CONCURRENCY: usize = 32;
 
 /// Timeout for one account's dry run; shorter than that of an admin request.
-const PREVIEW_TIMEOUT: Duration = Duration::from_secs(50);
+pub(crate) const PREVIEW_TIMEOUT: Duration = Duration::from_secs(50);
 
 /// Reason why a command does nothing for one account.
 #[derive(Debug)]
@@ -146,6 +146,11 @@ impl MigrationService {
                     rate_bytes_per_second: self.rate().await?,
                     next,
                 });
+            }
+            AdminRequest::MigrationCheck { accounts } => {
+                check_batch(accounts.len(), MIGRATION_PREVIEW_MAX)?;
+                let migration_checks = self.check_accounts(&accounts).await;
+                return Ok(AdminReply::MigrationChecks { migration_checks });
             }
             AdminRequest::MigrationRate { bytes_per_second } => {
                 if bytes_per_second == Some(0) {

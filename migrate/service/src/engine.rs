@@ -6,8 +6,8 @@ use futures::{FutureExt, future::BoxFuture};
 use mailrook_imap_client::{ClientError, ImapClient, Login, Pop3Client, SieveClient};
 use mailrook_imap_server::ProxiedProtocol;
 use mailrook_migrate_sync::{
-    AccountSync, Connecting, Exceptions, OldServer, OldServerEndpoints, Survey, SyncError,
-    SyncOptions, SyncReport, SyncStores,
+    AccountSync, Connecting, Exceptions, NameSurvey, OldServer, OldServerEndpoints, Survey,
+    SyncError, SyncOptions, SyncReport, SyncStores,
 };
 use mailrook_store_api::{
     AccountDirectory,
@@ -92,6 +92,13 @@ pub(crate) trait Engine: Send + Sync + 'static {
         source: &'a Source,
     ) -> BoxFuture<'a, Result<Survey, SyncError>>;
 
+    /// Finds the folder names and scripts that a cutover would change.
+    fn survey_names<'a>(
+        &'a self,
+        account: AccountId,
+        source: &'a Source,
+    ) -> BoxFuture<'a, Result<NameSurvey, SyncError>>;
+
     /// Lifts the exclusive fence, so that the user and deliveries can write. Does not need the
     /// back end.
     fn release(&self, account: AccountId, token: u64) -> BoxFuture<'_, Result<(), SyncError>>;
@@ -172,6 +179,24 @@ impl Engine for SyncEngine {
         async move {
             let mut sync = self.account_sync(account, source, options)?;
             let survey = sync.survey().await;
+            sync.disconnect().await;
+            survey
+        }
+        .boxed()
+    }
+
+    fn survey_names<'a>(
+        &'a self,
+        account: AccountId,
+        source: &'a Source,
+    ) -> BoxFuture<'a, Result<NameSurvey, SyncError>> {
+        let options = SyncOptions {
+            login: source.login.clone(),
+            ..SyncOptions::default()
+        };
+        async move {
+            let mut sync = self.account_sync(account, source, options)?;
+            let survey = sync.survey_names().await;
             sync.disconnect().await;
             survey
         }

@@ -8,6 +8,7 @@
 //! *Architecture Invariant:* this crate reads no mail and speaks no mail protocol. It decides when
 //! `mailrook-migrate-sync` runs, and which server hosts an account.
 
+mod check;
 mod commands;
 mod engine;
 mod job;

@@ -2,6 +2,7 @@
 
 mod aliases;
 mod change;
+mod check;
 mod config;
 mod list_file;
 mod notes;
@@ -20,6 +21,14 @@ use super::{CliError, Context};
 /// Subcommands of `mailrook migrate`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// List what would behave differently from the old server, before the MX records change
+    #[command(
+        after_help = "Examples:\n  mailrook migrate check --postfix /etc/postfix --dovecot /etc/dovecot\n  \
+         mailrook migrate check --file users.csv\n\nChanges nothing. Compares every address in the old \
+         configuration, and logs in to the selected accounts: by default,\nall that a back end hosts. \
+         Exits with status 1 while mail would bounce, or if an account cannot be checked."
+    )]
+    Check(check::Arguments),
     /// Copy accounts from their back end, and keep them in sync
     #[command(
         after_help = "Examples:\n  mailrook migrate start --domain example.org --dry-run\n  mailrook \
@@ -101,6 +110,7 @@ pub enum Command {
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     match command {
+        Command::Check(arguments) => check::run(&arguments, context),
         Command::Start(arguments) => start::run(&arguments, context),
         Command::Status(selection) => status::run(&selection, context),
         Command::Cutover {

@@ -24,6 +24,7 @@ EXCLUDED = {
     "backend-add": "takes hosts and paths",
     "backend-set": "takes hosts and paths",
     "backend-check": "connects to a back end",
+    "migration-check": "connects to a back end",
     "migration-start": "connects to a back end",
     "sending/relay-set": "takes a host",
     "doctor": "takes a host, and connects to it",

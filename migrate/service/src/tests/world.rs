@@ -9,7 +9,9 @@ use mailrook_admin_api::{
     MigrationInfo, MigrationOutcome, Secret,
 };
 use mailrook_admin_server::MigrationHost;
-use mailrook_migrate_sync::{Exceptions, Survey, SyncError, SyncItem, SyncOptions, SyncReport};
+use mailrook_migrate_sync::{
+    Exceptions, NameSurvey, Survey, SyncError, SyncItem, SyncOptions, SyncReport,
+};
 use mailrook_net::ShutdownSignal;
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, SharedTables, StoreError, StoreFuture,
@@ -472,6 +474,14 @@ impl Engine for Node {
         _: &'a Source,
     ) -> BoxFuture<'a, Result<Survey, SyncError>> {
         async { Ok(Survey::default()) }.boxed()
+    }
+
+    fn survey_names<'a>(
+        &'a self,
+        _: AccountId,
+        _: &'a Source,
+    ) -> BoxFuture<'a, Result<NameSurvey, SyncError>> {
+        async { Ok(NameSurvey::default()) }.boxed()
     }
 
     fn release(&self, _: AccountId, token: u64) -> BoxFuture<'_, Result<(), SyncError>> {

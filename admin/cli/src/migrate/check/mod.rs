@@ -1,0 +1,126 @@
+//! `mailrook migrate check`: compares the old site with this cluster, and changes nothing.
+
+mod accounts;
+mod addresses;
+mod directory;
+mod findings;
+#[cfg(test)]
+mod tests;
+
+use std::path::PathBuf;
+
+use clap::Args;
+use mailrook_admin_api::{
+    AdminClient, AdminRequest, MIGRATION_PREVIEW_MAX, MigrationAccount, MigrationExceptions,
+    ScriptOwner,
+};
+use mailrook_migrate_config::{Translation, translate};
+
+use self::{
+    directory::Directory,
+    findings::{Findings, Topic},
+};
+use super::selection::Selection;
+use crate::{CliError, Context};
+
+/// Arguments of `mailrook migrate check`.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// Directory with the old server's main.cf, such as a copy of /etc/postfix
+    #[arg(long, value_name = "DIR")]
+    postfix: Option<PathBuf>,
+    /// Directory with the old server's dovecot.conf, such as a copy of /etc/dovecot
+    #[arg(long, value_name = "DIR")]
+    dovecot: Option<PathBuf>,
+    #[command(flatten)]
+    selection: Selection,
+}
+
+/// Runs `mailrook migrate check`.
+pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<(), CliError> {
+    let (postfix, dovecot) = (arguments.postfix.as_deref(), arguments.dovecot.as_deref());
+    let old = translate(postfix, dovecot).map_err(CliError::Refused)?;
+    let mut findings = context.ask_all(|client| check(&old, &arguments.selection, client))?;
+    if postfix.is_none() {
+        let text = "pass --postfix, or compare `mailrook alias list` with the old server";
+        findings.add(
+            Topic::NotChecked,
+            "aliases, forwarding and send-as rights",
+            text,
+        );
+    }
+    context
+        .output
+        .print(&findings.to_json(), || findings.to_text());
+    findings.result()
+}
+
+async fn check(
+    old: &Translation,
+    selection: &Selection,
+    client: AdminClient,
+) -> Result<Findings, CliError> {
+    let mut findings = Findings::default();
+    let here = Directory::fetch(&client, &old.site).await?;
+    addresses::compare(&old.site, &here, &mut findings);
+    check_settings(old, &client, &mut findings).await?;
+
+    let account = |user| MigrationAccount {
+        user,
+        login: None,
+        password: None,
+        exceptions: MigrationExceptions::default(),
+    };
+    let selected = match selection.is_empty() {
+        true => Vec::from_iter(here.at_backends.iter().cloned().map(account)),
+        false => selection.accounts(&client).await?,
+    };
+    let mut checks = Vec::new();
+    for batch in selected.chunks(MIGRATION_PREVIEW_MAX) {
+        let call = AdminRequest::migration_check(batch.to_vec());
+        checks.extend(client.send(call).await?);
+    }
+    accounts::summarize(&checks, &mut findings);
+    Ok(findings)
+}
+
+/// Reports Dovecot's site scripts that have no counterpart here, and the other untranslated settings.
+async fn check_settings(
+    old: &Translation,
+    client: &AdminClient,
+    findings: &mut Findings,
+) -> Result<(), CliError> {
+    let scripts = client
+        .send(AdminRequest::sieve_list(ScriptOwner::Site))
+        .await?;
+    for note in &old.not_translated {
+        let counterparts = [
+            ("sieve_before", "before"),
+            ("sieve_after", "after"),
+            ("sieve_default", "after"),
+        ];
+        match counterparts
+            .into_iter()
+            .find(|(key, _)| note.name.contains(*key))
+        {
+            Some((_, name)) if scripts.iter().any(|script| script.name == name) => {}
+            Some((_, name)) => {
+                let text = format!(
+                    "stops running at the cutover; run `mailrook sieve put --site {name} FILE`"
+                );
+                findings.add(Topic::Folders, &note.name, text);
+            }
+            None if old.site.left_out.contains(note) || old.site.skipped.contains(note) => {}
+            None if scripts.is_empty() && note.reason.contains("sieve put") => {
+                findings.add(Topic::Folders, &note.name, &note.reason);
+            }
+            // Such a note concerns the generated settings, not the old ones.
+            None if note.location == mailrook_config::DEFAULT_PATH => {}
+            None => {
+                let text = "not translated; `mailrook migrate config` says why";
+                findings.add(Topic::NotChecked, &note.name, text);
+            }
+        }
+    }
+    Ok(())
+}
