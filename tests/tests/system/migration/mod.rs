@@ -6,4 +6,5 @@ mod exceptions;
 mod old_clients;
 mod site;
 mod under_load;
+mod untidy_site;
 mod user;
