@@ -1,5 +1,6 @@
 //! Preview of what a cutover changes in an account's folder names, rights and filing.
 
+use mailrook_sieve::{CompileOptions, compile};
 use mailrook_store_api::{guest_access::parse_shared_name, namespaces::NamespaceLayout};
 use mailrook_types::{Address, MailboxName, SpecialUse};
 
@@ -35,7 +36,14 @@ pub(crate) async fn survey_names(
     match remote.scripts().await {
         Ok(None) => {}
         Ok(Some(scripts)) => {
-            for name in scripts.texts.keys() {
+            for (name, text) in &scripts.texts {
+                if let Ok(text) = text
+                    && let Err(errors) = compile(text, &CompileOptions::default())
+                    && let Some(error) = errors.0.first()
+                {
+                    let reason = format!("it cannot be copied: {error}");
+                    report.note(SyncItem::Script(name.clone()), reason);
+                }
                 let owners = check_script(stores, &plan, &scripts, name, &mut report).await?;
                 survey.colleagues.extend(owners);
             }
