@@ -54,8 +54,9 @@ const ALL_KEYS: (&[u8], &[u8]) = (&[], &[0xff; 64]);
 
 /// Size of a write batch.
 const WRITE_BYTES: usize = 8 << 20;
-/// Number of body chunks read from the backup in one batch: tens of megabytes at most.
-const BODIES_AT_ONCE: usize = 200;
+/// Number of body chunks read from the backup in one batch: tens of megabytes at most. Small in
+/// tests, so that they need several batches.
+const BODIES_AT_ONCE: usize = if cfg!(test) { 2 } else { 200 };
 /// Number of commands applied in one batch.
 const COMMANDS_AT_ONCE: usize = 512;
 /// Number of account and client ids to skip; more than can have been allocated between a backup and
@@ -320,25 +321,43 @@ fn clear_records(group: &GroupImport) -> Result<(), KvError> {
 fn fill_bodies(group: &GroupImport, source: &dyn GroupSource) -> Result<LostChunks, CliError> {
     let mut lost = LostChunks::default();
     let mut keys: Vec<Vec<u8>> = Vec::new();
+    let mut copied = Ok(());
     let listed = group.read(|view| {
         visit_chunk_keys(view, &mut |key| {
             keys.push(key.to_vec());
-            ControlFlow::Continue(())
+            if keys.len() == BODIES_AT_ONCE {
+                copied = copy_bodies(group, source, &keys, &mut lost);
+                keys.clear();
+            }
+            match copied.is_ok() {
+                true => ControlFlow::Continue(()),
+                false => ControlFlow::Break(()),
+            }
         })
     });
+    copied?;
     listed.flatten().map_err(write_error)?;
-    for some in keys.chunks(BODIES_AT_ONCE) {
-        let mut batch = KvWriteBatch::default();
-        for (key, value) in some.iter().zip(source.bodies(group.shard(), some)?) {
-            let value = value.unwrap_or_else(|| {
-                lost.0.insert(key.clone());
-                PLACEHOLDER.to_vec()
-            });
-            batch.put(KeySpace::Body, key.clone(), value);
-        }
-        group.write(batch).map_err(write_error)?;
+    if !keys.is_empty() {
+        copy_bodies(group, source, &keys, &mut lost)?;
     }
     Ok(lost)
+}
+
+fn copy_bodies(
+    group: &GroupImport,
+    source: &dyn GroupSource,
+    keys: &[Vec<u8>],
+    lost: &mut LostChunks,
+) -> Result<(), CliError> {
+    let mut batch = KvWriteBatch::default();
+    for (key, value) in keys.iter().zip(source.bodies(group.shard(), keys)?) {
+        let value = value.unwrap_or_else(|| {
+            lost.0.insert(key.clone());
+            PLACEHOLDER.to_vec()
+        });
+        batch.put(KeySpace::Body, key.clone(), value);
+    }
+    group.write(batch).map_err(write_error)
 }
 
 /// Removes the placeholders of parts, which later messages would otherwise share.
