@@ -161,6 +161,12 @@ pub enum BackupError {
         "parts of the backup were removed or found damaged while it was running: run the backup again"
     )]
     TooSlow,
+    /// A local temporary file cannot be written or read. The repository is not affected.
+    #[error(
+        "cannot keep the index of backup objects in a temporary file ({0}): check this machine's \
+         disk and its free space, or set TMPDIR to a directory on another disk"
+    )]
+    Scratch(String),
     /// Records were added out of order, which is a bug.
     #[error("a record of group {group} is out of order: this is a bug in Mailrook")]
     Unordered {

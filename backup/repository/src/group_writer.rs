@@ -92,17 +92,17 @@ impl GroupWriter {
     }
 
     /// True if a large value is already stored or pending upload.
-    pub fn has_large_value(&self, key: &[u8]) -> bool {
+    pub fn has_large_value(&self, key: &[u8]) -> Result<bool, BackupError> {
         let writer = &self.objects.writer;
         let id = writer.names.large_value(self.objects.group, key);
-        let is_stored = writer.known.read().lasting_copies(id).next().is_some();
-        is_stored || self.objects.unstored.contains(&id)
+        Ok(self.objects.unstored.contains(&id)
+            || !writer.known.read().lasting_copies(id)?.is_empty())
     }
 
     /// Stores a large value ahead of key order, so that it lies next to values that are read
     /// together with it. [`GroupWriter::large_value`] must still be called for it.
     pub fn store_ahead(&mut self, key: &[u8], value: &[u8]) -> Result<(), BackupError> {
-        if self.has_large_value(key) {
+        if self.has_large_value(key)? {
             return Ok(());
         }
         let group = self.objects.group;
@@ -128,7 +128,7 @@ impl GroupWriter {
             .writer
             .names
             .large_value(self.objects.group, key);
-        if self.objects.missing_copies(id, 1) == 0 {
+        if self.objects.missing_copies(id, 1)? == 0 {
             return Ok(());
         }
         self.store_large(id, &value()?)
@@ -208,18 +208,19 @@ struct ObjectSink {
 
 impl ObjectSink {
     /// Records that `wanted` copies of an object are needed. Returns how many must still be stored.
-    fn missing_copies(&mut self, id: ObjectId, wanted: usize) -> usize {
+    fn missing_copies(&mut self, id: ObjectId, wanted: usize) -> Result<usize, BackupError> {
         let mut missing = wanted;
-        for (pack, len) in self.writer.known.read().lasting_copies(id).take(wanted) {
+        let copies = self.writer.known.read().lasting_copies(id)?;
+        for (pack, len) in copies.into_iter().take(wanted) {
             missing -= 1;
             if !self.own.contains(&pack.id) {
-                self.reused.entry(pack.id).or_insert((*pack, 0)).1 += u64::from(len);
+                self.reused.entry(pack.id).or_insert((pack, 0)).1 += u64::from(len);
             }
         }
         if missing > 0 && self.unstored.contains(&id) {
-            0
+            Ok(0)
         } else {
-            missing
+            Ok(missing)
         }
     }
 
@@ -290,7 +291,7 @@ impl ObjectSink {
 impl RunStore for ObjectSink {
     fn store_run(&mut self, run: &[u8]) -> Result<ObjectId, BackupError> {
         let id = self.writer.names.run(run);
-        for copy in 0..self.missing_copies(id, self.run_copies) {
+        for copy in 0..self.missing_copies(id, self.run_copies)? {
             let (form, shorter) = records::compress(run);
             self.store(copy, id, [&[form], shorter.as_deref().unwrap_or(run)])?;
         }

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use crate::{RepositoryId, pack::PackId};
+use crate::{RepositoryId, pack::PackId, scratch::ScratchSpace};
 
 /// A repository's index cache is removed if no pack index was added to it for this long.
 const UNUSED_FOR: Duration = Duration::from_secs(60 * 24 * 3600);
@@ -45,6 +45,11 @@ impl IndexCache {
     pub(crate) fn find(folder: &Path, repository: RepositoryId) -> Option<IndexCache> {
         let own = folder.join(repository.to_string());
         own.is_dir().then_some(IndexCache(own))
+    }
+
+    /// Space for temporary files on the cache's disk.
+    pub(crate) fn scratch(&self) -> ScratchSpace {
+        ScratchSpace::preferring(&self.0)
     }
 
     fn path(&self, pack: PackId) -> PathBuf {

@@ -1,16 +1,20 @@
-//! In-memory index of the repository's objects. It uses 24 bytes per object, because there may be
-//! ten million.
+//! Index of the repository's objects. The list of packs is in memory, and the objects are in an
+//! [`ObjectTable`], because there may be billions.
 
-use std::collections::{HashMap, HashSet};
-
-use crate::{
-    pack::{PACK_BYTES, PackId, PackIndex},
-    secrets::ObjectId,
+use std::{
+    collections::{HashMap, HashSet},
+    io,
 };
 
-/// Minimum number of recently added objects before they are merged into the sorted list. They must
-/// also exceed an eighth of that list.
-const RECENT_MIN: usize = 100_000;
+use crate::{
+    BackupError,
+    object_table::ObjectTable,
+    pack::{PACK_BYTES, PackId, PackIndex},
+    scratch::ScratchSpace,
+    secrets::ObjectId,
+    sorted_file::{Entry, ID_BYTES},
+};
+
 /// A pack counts as small if its size is below the full pack size divided by this value. Small
 /// packs are merged once their total size would fill a pack. Each backup leaves one partial pack
 /// per group.
@@ -19,20 +23,13 @@ const SMALL_PART: u64 = 4;
 /// Maps object ids to the packs that contain them.
 #[derive(Default)]
 pub(crate) struct KnownObjects {
-    packs: Vec<KnownPack>,
-    numbers: HashMap<PackId, u32>,
-    sorted: Vec<(ObjectId, Location)>,
-    recent: HashMap<ObjectId, Location>,
-    /// Locations of additional copies of recently added objects, sorted.
-    recent_copies: Vec<(ObjectId, Location)>,
-}
-
-/// One stored copy of an object.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Location {
-    /// Index into [`KnownObjects::packs`].
-    pack: u32,
-    len: u32,
+    /// Packs by number; `None` for a removed pack, whose entries stay in `objects`. A number is
+    /// therefore never reused.
+    packs: Vec<Option<KnownPack>>,
+    /// Ids of `packs`.
+    ids: HashSet<PackId>,
+    /// Id, pack number and length of each stored copy of an object.
+    objects: ObjectTable,
 }
 
 /// A pack whose index has been loaded.
@@ -62,79 +59,50 @@ impl KnownPack {
 }
 
 impl KnownObjects {
+    /// Sets the location of new temporary files.
+    pub(crate) fn set_scratch(&mut self, scratch: ScratchSpace) {
+        self.objects.scratch = scratch;
+    }
+
     /// Adds the objects of a pack.
-    pub(crate) fn add(&mut self, id: PackId, index: &PackIndex) {
+    pub(crate) fn add(&mut self, id: PackId, index: &PackIndex) -> Result<(), BackupError> {
         let number =
             u32::try_from(self.packs.len()).expect("a repository has fewer than 2^32 packs");
-        if self.numbers.contains_key(&id) {
-            return;
+        if !self.ids.insert(id) {
+            return Ok(());
         }
-        self.numbers.insert(id, number);
-        self.packs.push(KnownPack {
+        self.packs.push(Some(KnownPack {
             id,
             objects: u32::try_from(index.len()).unwrap_or(u32::MAX),
             bytes: index.plain_len,
             file_len: index.file_len(),
             is_damaged: false,
             lasting: true,
-        });
-        // An object that was stored again is in two packs, and both locations are kept.
-        let mut earlier = Vec::new();
-        for (id, place) in index.objects() {
-            let location = Location {
-                pack: number,
-                len: (place.end - place.start) as u32,
-            };
-            if let Some(other) = self.recent.insert(id, location) {
-                earlier.push((id, other));
-            }
-        }
-        if !earlier.is_empty() {
-            self.recent_copies.extend(earlier);
-            self.recent_copies.sort_unstable();
-        }
-        if self.recent.len() > RECENT_MIN.max(self.sorted.len() / 8) {
-            self.sort_recent();
-        }
+        }));
+        let entries = index
+            .objects()
+            .map(|(id, place)| encode(id, number, (place.end - place.start) as u32));
+        self.objects
+            .insert(entries.collect())
+            .map_err(scratch_error)
     }
 
-    fn sort_recent(&mut self) {
-        self.sorted
-            .reserve_exact(self.recent.len() + self.recent_copies.len());
-        self.sorted.append(&mut self.recent_copies);
-        self.sorted.extend(self.recent.drain());
-        self.sorted.sort_unstable();
+    /// Speeds up lookups after packs were added.
+    pub(crate) fn compact(&mut self) -> Result<(), BackupError> {
+        self.objects.compact().map_err(scratch_error)
     }
 
     /// Drops all packs that are not in `keep`.
     pub(crate) fn retain(&mut self, keep: &HashSet<PackId>) {
-        if self.packs.iter().all(|pack| keep.contains(&pack.id)) {
-            return;
+        self.ids.retain(|id| keep.contains(id));
+        for slot in &mut self.packs {
+            *slot = slot.filter(|pack| keep.contains(&pack.id));
         }
-        self.sort_recent();
-        let mut numbers = vec![None; self.packs.len()];
-        let mut kept = Vec::with_capacity(keep.len());
-        for (pack, number) in self.packs.iter().zip(&mut numbers) {
-            if keep.contains(&pack.id) {
-                *number = Some(kept.len() as u32);
-                kept.push(*pack);
-            }
-        }
-        self.sorted
-            .retain_mut(|(_, location)| match numbers[location.pack as usize] {
-                Some(new) => {
-                    location.pack = new;
-                    true
-                }
-                None => false,
-            });
-        self.numbers = kept.iter().map(|pack| pack.id).zip(0..).collect();
-        self.packs = kept;
     }
 
     /// Replaces the set of packs that count as damaged.
     pub(crate) fn set_damaged(&mut self, is_damaged: impl Fn(&KnownPack) -> bool) {
-        for pack in &mut self.packs {
+        for pack in self.packs.iter_mut().flatten() {
             pack.is_damaged = is_damaged(pack);
         }
     }
@@ -150,11 +118,12 @@ impl KnownObjects {
         let small_bytes: u64 = self
             .packs
             .iter()
+            .flatten()
             .filter(|pack| small(pack))
             .map(|pack| pack.bytes)
             .sum();
         let join_small = small_bytes >= PACK_BYTES as u64;
-        for pack in &mut self.packs {
+        for pack in self.packs.iter_mut().flatten() {
             let used = uses.get(&pack.id);
             let sparse = used.is_some_and(|used| u64::from(*used) * 2 < u64::from(pack.objects));
             let joined = join_small && small(pack);
@@ -164,34 +133,115 @@ impl KnownObjects {
 
     /// True if the pack's index has been read.
     pub(crate) fn has_pack(&self, id: PackId) -> bool {
-        self.numbers.contains_key(&id)
+        self.ids.contains(&id)
     }
 
     /// Intact, reusable packs that contain the object, each with the object's length.
-    pub(crate) fn lasting_copies(&self, id: ObjectId) -> impl Iterator<Item = (&KnownPack, u32)> {
-        self.copies(id)
-            .filter(|(pack, _)| pack.lasting && !pack.is_damaged)
+    pub(crate) fn lasting_copies(
+        &self,
+        id: ObjectId,
+    ) -> Result<Vec<(KnownPack, u32)>, BackupError> {
+        let mut copies = self.copies(id)?;
+        copies.retain(|(pack, _)| pack.lasting && !pack.is_damaged);
+        Ok(copies)
     }
 
-    /// Returns every pack that contains the object.
-    pub(crate) fn find(&self, id: ObjectId) -> impl Iterator<Item = &KnownPack> {
-        self.copies(id).map(|(pack, _)| pack)
+    /// Packs that contain the object, each with the object's length; the one added last comes first.
+    pub(crate) fn copies(&self, id: ObjectId) -> Result<Vec<(KnownPack, u32)>, BackupError> {
+        let entries = self.objects.find(&id.0).map_err(scratch_error)?;
+        let copies = entries.into_iter().rev().filter_map(|entry| {
+            let (number, len) = decode(entry);
+            Some((self.packs[number as usize]?, len))
+        });
+        Ok(copies.collect())
+    }
+}
+
+fn encode(id: ObjectId, pack: u32, len: u32) -> Entry {
+    let mut entry = Entry::default();
+    entry[..ID_BYTES].copy_from_slice(&id.0);
+    entry[ID_BYTES..].copy_from_slice([pack.to_be_bytes(), len.to_be_bytes()].as_flattened());
+    entry
+}
+
+/// Returns the pack number and the length.
+fn decode(entry: Entry) -> (u32, u32) {
+    let (fields, _) = entry[ID_BYTES..].as_chunks::<4>();
+    (u32::from_be_bytes(fields[0]), u32::from_be_bytes(fields[1]))
+}
+
+fn scratch_error(error: io::Error) -> BackupError {
+    BackupError::Scratch(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        object_table::MEMORY_ENTRIES_MAX,
+        support::{Site, synthetic::Synthetic},
+    };
+
+    const SYNTHETIC: Synthetic = Synthetic {
+        packs: 40,
+        objects_per_pack: 100,
+    };
+
+    #[test]
+    fn no_operation_keeps_all_objects_in_memory() {
+        let site = Site::new();
+        let [first, next, maintenance] = [site.create(), site.create(), site.create()];
+        SYNTHETIC.fill(&first).unwrap();
+        SYNTHETIC.back_up(&next);
+        SYNTHETIC.prune(&maintenance);
+        SYNTHETIC.verify(&maintenance);
+        let reader = site.reader();
+        SYNTHETIC.restore(&reader);
+        assert_eq!(maintenance.shared.known.read().objects.peak_entries(), 0);
+        for known in [
+            &first.shared.known,
+            &next.shared.known,
+            &reader.objects.known,
+        ] {
+            let peak = known.read().objects.peak_entries();
+            assert!(peak <= 3 * MEMORY_ENTRIES_MAX, "{peak} entries");
+        }
     }
 
-    fn copies(&self, id: ObjectId) -> impl Iterator<Item = (&KnownPack, u32)> {
-        let sorted = [&self.sorted, &self.recent_copies]
-            .into_iter()
-            .flat_map(move |list| {
-                let begin = list.partition_point(|(other, _)| *other < id);
-                list[begin..]
-                    .iter()
-                    .take_while(move |(other, _)| *other == id)
-            });
-        let locations = self
-            .recent
-            .get(&id)
-            .into_iter()
-            .chain(sorted.map(|(_, location)| location));
-        locations.map(|location| (&self.packs[location.pack as usize], location.len))
+    #[test]
+    fn backup_fails_without_temporary_files_and_then_resumes() {
+        let site = Site::new();
+        let writer = site.create();
+        writer
+            .shared
+            .known
+            .write()
+            .set_scratch(ScratchSpace::unusable());
+        let error = SYNTHETIC.fill(&writer).unwrap_err();
+        assert!(matches!(error, BackupError::Scratch(_)), "{error}");
+
+        writer
+            .shared
+            .known
+            .write()
+            .set_scratch(ScratchSpace::default());
+        SYNTHETIC.fill(&writer).unwrap();
+        SYNTHETIC.back_up(&writer);
+        SYNTHETIC.prune(&writer);
+        SYNTHETIC.verify(&writer);
+    }
+
+    #[test]
+    fn dropped_pack_has_no_objects_until_it_is_listed_again() {
+        let site = Site::new();
+        let writer = site.create();
+        SYNTHETIC.fill(&writer).unwrap();
+        let shared = &writer.shared;
+        let id = shared.names.large_value(1, &0u64.to_be_bytes());
+        let copies = || shared.known.read().copies(id).unwrap().len();
+        shared.known.write().retain(&HashSet::new());
+        assert_eq!(copies(), 0);
+        shared.repository.refresh(&shared.known).unwrap();
+        assert_eq!(copies(), 1);
     }
 }

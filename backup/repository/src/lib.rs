@@ -32,6 +32,7 @@ mod inventory;
 mod known;
 mod latest;
 mod object_reader;
+mod object_table;
 mod pack;
 mod parallel;
 mod prune;
@@ -42,10 +43,12 @@ mod recovery_points;
 mod removal;
 mod repository;
 mod retention;
+mod scratch;
 mod secrets;
 mod sequence;
 mod signed;
 mod snapshot;
+mod sorted_file;
 mod storage;
 #[cfg(test)]
 #[path = "../tests/integration/support/mod.rs"]

@@ -8,11 +8,12 @@ use parking_lot::{Mutex, RwLock};
 use crate::{
     BackupError, Identity,
     age::{self, DecryptedChunks, PayloadKey},
-    known::{KnownObjects, KnownPack},
+    known::KnownObjects,
     pack::PackId,
     parallel,
     rate::new_pacer,
     repository::Repository,
+    scratch::ScratchSpace,
     secrets::ObjectId,
 };
 
@@ -27,7 +28,7 @@ const OPEN_PACKS_MAX: usize = 256;
 pub(crate) struct ObjectReader {
     pub(crate) repository: Repository,
     pub(crate) identity: Identity,
-    known: RwLock<KnownObjects>,
+    pub(crate) known: RwLock<KnownObjects>,
     packs: Mutex<HashMap<PackId, Arc<OpenPack>>>,
     pub(crate) rate: BytePacer,
 }
@@ -55,8 +56,10 @@ impl ObjectReader {
     pub(crate) fn new(
         repository: Repository,
         identity: Identity,
+        scratch: ScratchSpace,
     ) -> Result<ObjectReader, BackupError> {
-        let known = RwLock::default();
+        let known = RwLock::new(KnownObjects::default());
+        known.write().set_scratch(scratch);
         repository.refresh(&known)?;
         Ok(ObjectReader {
             repository,
@@ -68,9 +71,17 @@ impl ObjectReader {
     }
 
     /// Returns the first of `ids` that exists in the repository.
-    pub(crate) fn find_one(&self, ids: impl Iterator<Item = ObjectId>) -> Option<ObjectId> {
+    pub(crate) fn find_one(
+        &self,
+        ids: impl Iterator<Item = ObjectId>,
+    ) -> Result<Option<ObjectId>, BackupError> {
         let known = self.known.read();
-        ids.into_iter().find(|id| known.find(*id).next().is_some())
+        for id in ids {
+            if !known.copies(id)?.is_empty() {
+                return Ok(Some(id));
+            }
+        }
+        Ok(None)
     }
 
     /// Reads objects, in the order of `ids`.
@@ -133,10 +144,10 @@ impl ObjectReader {
         id: ObjectId,
         attempt: impl Fn(PackId, Range<u64>) -> Result<T, BackupError>,
     ) -> Result<T, BackupError> {
-        let mut packs: Vec<KnownPack> = self.known.read().find(id).copied().collect();
-        packs.sort_by_key(|pack| pack.is_damaged);
+        let mut copies = self.known.read().copies(id)?;
+        copies.sort_by_key(|(pack, _)| pack.is_damaged);
         let mut failure: Option<BackupError> = None;
-        for pack in packs {
+        for (pack, _) in copies {
             let result = self.open_pack(pack.id).and_then(|open| {
                 let found = open.objects.binary_search_by_key(&id, |(id, _)| *id);
                 let found = found.map_err(|_| self.damaged(id))?;

@@ -22,6 +22,7 @@ use crate::{
     records::{self, RecordVisitor},
     recovery_points::{self, MissingEntries},
     repository::Repository,
+    scratch::ScratchSpace,
     secrets::{ObjectId, ObjectNames},
     storage,
     timeline::{ForkCache, History, Timelines},
@@ -40,20 +41,29 @@ const LOG_READERS: usize = 16;
 
 /// Reads backups. Calls block, and may come from several threads.
 pub struct BackupReader {
-    objects: Arc<ObjectReader>,
+    pub(crate) objects: Arc<ObjectReader>,
     names: Arc<[ObjectNames]>,
     /// Cache of snapshots, which are immutable.
     snapshots: Mutex<HashMap<SnapshotId, SnapshotSummary>>,
     forks: ForkCache,
+    /// Shared by all groups, so that memory does not grow with the number of shards.
+    kept_runs: Arc<Mutex<KeptRuns>>,
 }
 
 impl BackupReader {
     /// Opens the repository at `target` with the secret key.
     pub fn open(target: &BackupTarget, identity: &Identity) -> Result<BackupReader, BackupError> {
-        BackupReader::open_in(
-            Repository::open(storage::open(target)?, target).map_err(BackupError::for_reader)?,
-            identity,
-        )
+        BackupReader::open_in(open_repository(target)?, identity, ScratchSpace::default())
+    }
+
+    /// Opens the repository, and keeps temporary files in the local `directory` if possible.
+    pub fn open_with_scratch(
+        target: &BackupTarget,
+        identity: &Identity,
+        directory: &Path,
+    ) -> Result<BackupReader, BackupError> {
+        let scratch = ScratchSpace::preferring(directory);
+        BackupReader::open_in(open_repository(target)?, identity, scratch)
     }
 
     /// Opens the repository, using the index cache that a local server keeps under `folder`, if
@@ -63,22 +73,27 @@ impl BackupReader {
         identity: &Identity,
         folder: &Path,
     ) -> Result<BackupReader, BackupError> {
-        let repository =
-            Repository::open(storage::open(target)?, target).map_err(BackupError::for_reader)?;
+        let repository = open_repository(target)?;
         if let Some(cache) = IndexCache::find(folder, repository.format.repository) {
             // Cannot fail: the cache is not set yet.
             let _ = repository.cache.set(cache);
         }
-        BackupReader::open_in(repository, identity)
+        let scratch = repository.cache.get().map(IndexCache::scratch);
+        BackupReader::open_in(repository, identity, scratch.unwrap_or_default())
     }
 
-    fn open_in(repository: Repository, identity: &Identity) -> Result<BackupReader, BackupError> {
+    fn open_in(
+        repository: Repository,
+        identity: &Identity,
+        scratch: ScratchSpace,
+    ) -> Result<BackupReader, BackupError> {
         let names = repository.format.unlock(repository.target(), identity)?;
         Ok(BackupReader {
-            objects: Arc::new(ObjectReader::new(repository, identity.clone())?),
+            objects: Arc::new(ObjectReader::new(repository, identity.clone(), scratch)?),
             names: names.into(),
             snapshots: Mutex::default(),
             forks: ForkCache::default(),
+            kept_runs: Arc::default(),
         })
     }
 
@@ -157,7 +172,7 @@ impl BackupReader {
                 objects: self.objects.clone(),
                 names: self.names.clone(),
                 summary,
-                kept_runs: Mutex::default(),
+                kept_runs: self.kept_runs.clone(),
             }),
             None => Err(BackupError::NoSnapshot(format!(
                 "the backup {snapshot} has no group {group}"
@@ -408,6 +423,10 @@ impl BackupReader {
     }
 }
 
+fn open_repository(target: &BackupTarget) -> Result<Repository, BackupError> {
+    Repository::open(storage::open(target)?, target).map_err(BackupError::for_reader)
+}
+
 fn log_file(group: u32, file: LogFile) -> String {
     format!("{}/{}", archive::folder(group), file.name())
 }
@@ -443,7 +462,7 @@ pub struct GroupReader {
     objects: Arc<ObjectReader>,
     names: Arc<[ObjectNames]>,
     summary: GroupSummary,
-    kept_runs: Mutex<KeptRuns>,
+    kept_runs: Arc<Mutex<KeptRuns>>,
 }
 
 /// Cache of record runs read for single-record lookups.
@@ -573,7 +592,7 @@ impl GroupReader {
             let ids = self.names.iter().map(|names| names.large_value(group, key));
             self.objects.find_one(ids)
         };
-        let ids: Vec<Option<ObjectId>> = keys.iter().map(id).collect();
+        let ids: Vec<Option<ObjectId>> = keys.iter().map(id).collect::<Result<_, _>>()?;
         let stored: Vec<ObjectId> = ids.iter().flatten().copied().collect();
         let mut values = self.objects.read(&stored)?.into_iter();
         let values = ids.iter().map(|id| id.and_then(|_| values.next()));

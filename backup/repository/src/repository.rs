@@ -178,7 +178,7 @@ impl Repository {
         }
         parallel::for_each(INDEX_READERS, &missing, |pack| {
             match self.read_cached_index(*pack, lengths.get(pack).copied()) {
-                Ok(index) => known.write().add(*pack, &index),
+                Ok(index) => known.write().add(*pack, &index)?,
                 // Removed by another server in the meantime.
                 Err(BackupError::Missing { .. }) => {}
                 Err(error @ BackupError::Damaged { .. }) => {
@@ -194,7 +194,7 @@ impl Repository {
                 stored.contains(&pack.id) && pack_lengths.get(&pack.id) != Some(&pack.file_len);
             is_cut || damaged.contains(&pack.id)
         });
-        Ok(())
+        known.write().compact()
     }
 
     /// Reads a snapshot's file.

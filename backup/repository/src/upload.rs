@@ -56,6 +56,8 @@ fn store(writer: &WriterState, pack: PackBuilder) -> Result<(PackId, PackIndex),
     if let Some((cache, copy)) = writer.repository.cache.get().zip(copy) {
         cache.write(id, &copy);
     }
-    writer.known.write().add(id, &index);
+    let mut known = writer.known.write();
+    known.add(id, &index)?;
+    known.compact()?;
     Ok((id, index))
 }

@@ -167,10 +167,14 @@ impl BackupWriter {
 
     /// Caches pack indexes under the local directory `folder`, so that each backup need not fetch
     /// them from the repository. Caching is skipped if space or permission is lacking.
+    /// Temporary files go there too.
     pub fn cache_indexes(&self, folder: &Path) {
         match IndexCache::open(folder, self.repository()) {
-            // Only the first call sets the cache.
-            Ok(cache) => drop(self.shared.repository.cache.set(cache)),
+            Ok(cache) => {
+                self.shared.known.write().set_scratch(cache.scratch());
+                // Only the first call sets the cache.
+                let _ = self.shared.repository.cache.set(cache);
+            }
             Err(error) => {
                 let folder = folder.display();
                 tracing::warn!(%folder, %error, "cannot cache pack indexes locally; the backup reads all of them from the repository");

@@ -4,6 +4,7 @@ use std::{fs, path::Path};
 
 use clap::Args;
 use mailrook_admin_cli::{CliError, Context, human_bytes, table};
+use mailrook_backup::BackupReader;
 use mailrook_cluster::{DataDirImport, FileSystemFreeSpace, FreeSpaceSource, Node, import_folder};
 use mailrook_config::Config;
 use mailrook_control::NodeCredentialFiles;
@@ -52,7 +53,8 @@ pub(super) fn run(
         prepare_data_dir(&config)?;
     }
     check_new(&config)?;
-    let source = RepositorySource::open(&target, &identity, target_time)?;
+    let reader = BackupReader::open_with_scratch(&target, &identity, &config.data_dir);
+    let source = RepositorySource::read_by(reader.map_err(refused)?, target_time)?;
     check_space(&config, &source)?;
     if arguments.dry_run {
         source.warn_of_damage(context);

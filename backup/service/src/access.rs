@@ -65,7 +65,8 @@ impl BackupWorkers {
     pub async fn end_run(&self, nodes: impl Iterator<Item = NodeId>, run: &str) {
         for node in nodes {
             if node == self.own_id {
-                self.own.end_run(run);
+                let (worker, run) = (Arc::clone(&self.own), run.to_owned());
+                let _ = tokio::task::spawn_blocking(move || worker.end_run(&run)).await;
             } else {
                 let _ = peers::send(&self.network, node, peers::end_run(run)).await;
             }

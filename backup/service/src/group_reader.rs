@@ -1,6 +1,6 @@
 //! Reads one group's state, and writes it into the repository.
 
-use std::{collections::HashSet, ops::ControlFlow};
+use std::ops::ControlFlow;
 
 use mailrook_backup::{BackupWriter, GroupManifest, GroupPosition, GroupWriter};
 use mailrook_cluster::{ExportPosition, Node};
@@ -11,6 +11,7 @@ use mailrook_mailbox::{
 use mailrook_types::ShardId;
 
 use super::{
+    body_filter::BodyFilter,
     error::TaskError,
     pacer::Pacer,
     progress::{Cancelled, ReadProgress},
@@ -72,27 +73,24 @@ fn write_group(
         // Without the directory no mail can be matched to an address.
         group.store_records_twice();
     }
-    // Bodies that the repository lacks, by the end of their hash. A collision only costs locality.
-    let mut new_bodies: HashSet<[u8; 8]> = HashSet::new();
+    // Bodies that the repository lacks. A false positive only costs a lookup in `write_texts`.
+    let mut new_bodies = BodyFilter::new();
     for space in [KeySpace::Index, KeySpace::Detail] {
         let mut new_texts = Vec::new();
         let mut write = |key: &[u8], value: &[u8]| -> Result<(), TaskError> {
             group.record(space, key, value)?;
             count(key.len() + value.len())?;
-            if shard != ShardId::META
-                && space == KeySpace::Index
-                && key.starts_with(BODY_RECORDS)
-                && chunk_keys(key, value)?
-                    .iter()
-                    .any(|chunk| !group.has_large_value(chunk))
-            {
-                new_bodies.extend(key.last_chunk::<8>().copied());
+            if shard != ShardId::META && space == KeySpace::Index && key.starts_with(BODY_RECORDS) {
+                for chunk in chunk_keys(key, value)? {
+                    if !group.has_large_value(&chunk)? {
+                        new_bodies.insert(key);
+                        break;
+                    }
+                }
             }
             if space == KeySpace::Detail
                 && let Some(body) = message_body_key(key, value)
-                && body
-                    .last_chunk::<8>()
-                    .is_some_and(|end| new_bodies.remove(end))
+                && new_bodies.may_contain(&body)
             {
                 new_texts.push(body);
             }
@@ -127,7 +125,7 @@ fn write_texts(
 ) -> Result<(), TaskError> {
     // Returns the value if it was new. `write_chunks` reports a missing one.
     let mut write = |key: &[u8]| -> Result<Option<Vec<u8>>, TaskError> {
-        if group.has_large_value(key) {
+        if group.has_large_value(key)? {
             return Ok(None);
         }
         let value = state.get(KeySpace::Body, key)?;

@@ -10,6 +10,7 @@
 
 mod access;
 mod archive;
+mod body_filter;
 mod error;
 mod group_reader;
 mod job;

@@ -626,7 +626,8 @@ impl BackupService {
                 BackupResponse::Log(archived.await?)
             }
             BackupRequest::End { run } => {
-                self.workers.own.end_run(&run);
+                let own = [self.workers.own_id];
+                self.workers.end_run(own.into_iter(), &run).await;
                 BackupResponse::Done
             }
             BackupRequest::Start { init } => {

@@ -230,7 +230,8 @@ impl BackupWorker {
         read
     }
 
-    /// Discards a snapshot run, and cancels its remaining reads.
+    /// Discards a snapshot run, and cancels its remaining reads. Blocks while the kernel frees the
+    /// temporary files.
     pub fn end_run(&self, run: &str) {
         self.tasks.lock().retain(|(of, _), task| {
             if of == run {

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a failure here fails the test")]
 
 pub mod seaweedfs;
+pub mod synthetic;
 
 use std::{
     collections::BTreeMap,
