@@ -3,6 +3,7 @@
 mod bucket;
 mod folder;
 mod format_1;
+mod memory;
 mod small_disk;
 mod support;
 mod years;
