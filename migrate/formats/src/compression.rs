@@ -1,9 +1,17 @@
 //! Decompression. Dovecot does not mark compressed files by name, so the format is detected by its
 //! magic number.
 
-use std::io::{self, BufRead, BufReader, Cursor, Read};
+use std::{
+    fs::File,
+    io::{self, BufRead, BufReader, Chain, Cursor, Read, Seek},
+};
 
+use bzip2::bufread::BzDecoder;
+use flate2::bufread::GzDecoder;
 use ruzstd::decoding::{FrameDecoder, StreamingDecoder};
+
+/// Length of the longest magic number, rounded up.
+const MAGIC_BYTES_MAX: u64 = 16;
 
 /// Magic number of Dovecot's own LZ4 container.
 const DOVECOT_LZ4: &[u8] = b"Dovecot-LZ4\x0d\x2a\x9b\xc5";
@@ -30,6 +38,7 @@ impl Container {
             | [b'B', b'Z', b'h', b'1'..=b'9', 0x17, ..] => Container::Bzip2,
             [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => Container::Xz,
             [0x28, 0xb5, 0x2f, 0xfd, ..] => Container::Zstd,
+            _ if is_skippable_frame(start) => Container::Zstd,
             _ if start.starts_with(DOVECOT_LZ4) => Container::DovecotLz4,
             _ if start.starts_with(b"CRYPTED\x03\x07") => Container::Encrypted,
             _ => return None,
@@ -62,17 +71,42 @@ pub fn read_decompressed(file: Vec<u8>, bytes_max: usize) -> io::Result<Vec<u8>>
     }
 }
 
+/// Reads a compressed file to its end, and rewinds it. A checksum follows the data that it covers,
+/// so a streaming reader would return corrupt data before it fails.
+pub(crate) fn verify(mut file: &File) -> io::Result<()> {
+    let mut start = Vec::new();
+    file.take(MAGIC_BYTES_MAX).read_to_end(&mut start)?;
+    if has_magic_number(&start) {
+        let mut content = decompress(Cursor::new(start).chain(file.try_clone()?))?;
+        io::copy(&mut content, &mut io::sink()).map_err(|error| {
+            io::Error::other(format!(
+                "cannot decompress the file: {error}; restore it from a backup, or decompress it \
+                 yourself and check the result"
+            ))
+        })?;
+    }
+    file.rewind()
+}
+
 /// Returns a reader of the decompressed stream, which the caller must bound.
 pub(crate) fn decompress(mut input: impl Read + 'static) -> io::Result<Box<dyn Read>> {
     let mut start = Vec::new();
-    (&mut input).take(16).read_to_end(&mut start)?;
+    (&mut input).take(MAGIC_BYTES_MAX).read_to_end(&mut start)?;
     let container = Container::detect(&start);
     let input = BufReader::new(Cursor::new(start).chain(input));
     Ok(match container {
         None => Box::new(input),
-        Some(Container::Gzip) => Box::new(flate2::bufread::MultiGzDecoder::new(input)),
-        Some(Container::Bzip2) => Box::new(bzip2::bufread::MultiBzDecoder::new(input)),
-        Some(Container::Xz) => Box::new(lzma_rust2::XzReader::new(input, true)),
+        Some(Container::Gzip) => Box::new(MemberReader::new(
+            input,
+            GzDecoder::new,
+            GzDecoder::into_inner,
+        )),
+        Some(Container::Bzip2) => Box::new(MemberReader::new(
+            input,
+            BzDecoder::new,
+            BzDecoder::into_inner,
+        )),
+        Some(Container::Xz) => Box::new(lzma_rust2::XzReader::new(FullReads(input), true)),
         Some(Container::Zstd) => Box::new(ZstdReader::new(input)?),
         Some(Container::DovecotLz4) => Box::new(Lz4Reader::new(input)?),
         Some(Container::Encrypted) => {
@@ -83,14 +117,92 @@ pub(crate) fn decompress(mut input: impl Read + 'static) -> io::Result<Box<dyn R
     })
 }
 
+/// Reader of all members of a gzip (RFC 1952 §2.2) or bzip2 file. Like gzip(1), and unlike the
+/// libraries, it skips the zeros that pad a file to a block size.
+struct MemberReader<R, D> {
+    member: Option<D>,
+    open: fn(R) -> D,
+    close: fn(D) -> R,
+}
+
+impl<R, D> MemberReader<R, D> {
+    fn new(input: R, open: fn(R) -> D, close: fn(D) -> R) -> MemberReader<R, D> {
+        let member = Some(open(input));
+        MemberReader {
+            member,
+            open,
+            close,
+        }
+    }
+}
+
+impl<R: BufRead, D: Read> Read for MemberReader<R, D> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while let Some(mut member) = self.member.take() {
+            let read = member.read(buffer);
+            if !matches!(read, Ok(0)) || buffer.is_empty() {
+                self.member = Some(member);
+                return read;
+            }
+            let mut input = (self.close)(member);
+            while input.fill_buf()?.starts_with(&[0]) {
+                input.consume(1);
+            }
+            if !input.fill_buf()?.is_empty() {
+                self.member = Some((self.open)(input));
+            }
+        }
+        Ok(0)
+    }
+}
+
+/// Reader without short reads, which lzma-rust2 mistakes for truncated block padding.
+struct FullReads<R>(R);
+
+impl<R: Read> Read for FullReads<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let mut filled = 0;
+        while filled < buffer.len() {
+            match self.0.read(&mut buffer[filled..]) {
+                Ok(0) => break,
+                Ok(len) => filled += len,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(filled)
+    }
+}
+
+/// True for a skippable frame of zstd (RFC 8878 §3.1.2), which pzstd writes before each frame.
+fn is_skippable_frame(start: &[u8]) -> bool {
+    matches!(start, [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..])
+}
+
+/// Decoder of a frame whose magic number has been read ahead.
+type ZstdFrame<R> = StreamingDecoder<Chain<Cursor<[u8; 4]>, R>, FrameDecoder>;
+
 /// Reader of all frames of a zstd stream (RFC 8878 §3.1). The library reads one frame, and does not
 /// verify its checksum.
-struct ZstdReader<R: Read>(Option<StreamingDecoder<R, FrameDecoder>>);
+struct ZstdReader<R: Read>(Option<ZstdFrame<R>>);
 
 impl<R: BufRead> ZstdReader<R> {
-    fn new(input: R) -> io::Result<ZstdReader<R>> {
-        let frame = StreamingDecoder::new(input).map_err(io::Error::other)?;
-        Ok(ZstdReader(Some(frame)))
+    /// Opens the next frame with data, if there is one.
+    fn new(mut input: R) -> io::Result<ZstdReader<R>> {
+        while !input.fill_buf()?.is_empty() {
+            let mut word = [0_u8; 4];
+            input.read_exact(&mut word)?;
+            if !is_skippable_frame(&word) {
+                let frame = StreamingDecoder::new(Cursor::new(word).chain(input));
+                return Ok(ZstdReader(Some(frame.map_err(io::Error::other)?)));
+            }
+            input.read_exact(&mut word)?;
+            let len = u64::from(u32::from_le_bytes(word));
+            if io::copy(&mut (&mut input).take(len), &mut io::sink())? < len {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+        Ok(ZstdReader(None))
     }
 }
 
@@ -102,14 +214,12 @@ impl<R: BufRead> Read for ZstdReader<R> {
                 self.0 = Some(frame);
                 return Ok(len);
             }
-            let (mut input, decoder) = frame.into_parts();
+            let (input, decoder) = frame.into_parts();
             let stated = decoder.get_checksum_from_data();
             if stated.is_some() && stated != decoder.get_calculated_checksum() {
                 return Err(io::Error::other("wrong zstd checksum"));
             }
-            if !input.fill_buf()?.is_empty() {
-                *self = ZstdReader::new(input)?;
-            }
+            *self = ZstdReader::new(input.into_inner().1)?;
         }
         Ok(0)
     }

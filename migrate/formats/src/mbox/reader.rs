@@ -7,13 +7,17 @@ use mailrook_mime::{HeaderField, parse_header_fields, to_crlf, unfold};
 use mailrook_types::{SystemFlags, Uid, UidValidity};
 
 use super::{
-    EXPORT_FIELD, RawMessage, Splitter, X_STATUS_LETTERS, needs_quoting,
+    EXPORT_FIELD, RawMessage, SplitError, Splitter, X_STATUS_LETTERS, needs_quoting,
     separator::{self, Origin},
     takeout,
 };
 use crate::{
-    Entry, Folder, FolderReader, MESSAGE_BYTES_MAX, Message, Problem, compression::decompress,
-    files, line_endings::lines, manifest::MessageDetails, message::dovecot_uidl,
+    Entry, Folder, FolderReader, MESSAGE_BYTES_MAX, Message, Problem,
+    compression::{decompress, verify},
+    files,
+    line_endings::lines,
+    manifest::MessageDetails,
+    message::dovecot_uidl,
 };
 
 /// Header fields in which Dovecot, UW IMAP and mutt store metadata.
@@ -38,6 +42,7 @@ const MOZILLA_IMAP_DELETED: u32 = 0x20_0000;
 /// Opens an mbox file. `listed` is what the manifest of an export says about it.
 pub(crate) fn open_file(path: &Path, listed: &Folder) -> Result<FolderReader, Problem> {
     let file = files::open(path).map_err(|error| Problem::at(path, error))?;
+    verify(&file).map_err(|error| Problem::at(path, error))?;
     let mut reader = read(file, &path.display().to_string())?;
     reader.folder = match reader.folder.uid_validity {
         Some(_) => Folder {
@@ -74,6 +79,9 @@ pub fn read(input: impl Read + 'static, name: &str) -> Result<FolderReader, Prob
         .map(move |(number, raw)| {
             let raw = match raw {
                 Ok(raw) => raw,
+                Err(error @ SplitError::Read(..)) => {
+                    return Entry::Aborted(Problem::new(&name, error));
+                }
                 Err(error) => return Entry::Failed(Problem::new(&name, error)),
             };
             let location = format!("{name}, message {number} at byte {}", raw.offset);

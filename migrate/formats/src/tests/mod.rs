@@ -1,5 +1,6 @@
 //! Tests of the readers on real servers' files and on odd ones, and of export followed by import.
 
+mod compression;
 mod maildir;
 mod mbox;
 mod round_trip;
