@@ -141,10 +141,12 @@ fn parse_line(line: &str) -> Option<(&str, Numbers)> {
     let mut fields = fields.split(' ');
     let uid = Uid::new(fields.next()?.parse().ok()?)?;
     let field = |key: char| fields.clone().find_map(|field| field.strip_prefix(key));
+    let unique = file_name::split(name).0;
     let numbers = Numbers {
         uid: Some(uid),
-        uidl: field('P').map(str::to_owned),
+        // Dovecot leaves the field empty if the UIDL is the unique name.
+        uidl: field('P').map(|uidl| if uidl.is_empty() { unique } else { uidl }.to_owned()),
         pop3_order: field('O').and_then(|order| order.parse().ok()),
     };
-    Some((file_name::split(name).0, numbers))
+    Some((unique, numbers))
 }

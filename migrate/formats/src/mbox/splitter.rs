@@ -1,7 +1,8 @@
 //! Finds the boundaries of messages in a stream.
 //!
 //! `Content-Length` is trusted if it points to a separator or the end of the file: Dovecot does not
-//! quote `From ` lines in a body. Otherwise a separator needs an empty line before it, and a date.
+//! quote `From ` lines in a body. Otherwise a separator needs a date, and an empty line before it or
+//! a header field after it.
 
 use std::{fmt, io, io::Read};
 
@@ -148,6 +149,15 @@ impl<R: Read> Splitter<R> {
             && (has_date || (needs_no_date && starts_with_field(next)))
     }
 
+    /// True if the line at `at` is a dated `From ` line before a header. Netscape writes no empty
+    /// line between messages, and concatenated files may lack it.
+    fn precedes_header(&mut self, at: usize) -> bool {
+        let line = self.line(at);
+        let is_dated = line.starts_with(b"From ") && separator::date(line).is_some();
+        let next = at + line.len();
+        is_dated && starts_with_field(self.line(next))
+    }
+
     /// Returns the ends of the message and of the empty line after it, if `Content-Length` is right.
     fn declared_end(&mut self) -> Option<(usize, usize)> {
         let (mut at, mut length, mut starts_line) = (0, None, true);
@@ -193,13 +203,19 @@ impl<R: Read> Splitter<R> {
     /// is consumed in part.
     fn find_end(&mut self) -> (usize, usize) {
         let (mut end, mut at, mut starts_line) = (0, 0, true);
+        // Some gateways leave a second `From ` line in the header.
+        let mut is_in_body = false;
         loop {
             let line = self.line(at);
             let (len, is_empty, is_whole) =
                 (line.len(), is_empty_line(line), line.ends_with(b"\n"));
-            if len == 0 || (starts_line && line[0] == b'F' && self.is_separator(at, end < at)) {
+            let starts_message = starts_line
+                && line.starts_with(b"F")
+                && (self.is_separator(at, end < at) || (is_in_body && self.precedes_header(at)));
+            if len == 0 || starts_message {
                 return (end, at);
             }
+            is_in_body |= starts_line && is_empty;
             end = if starts_line && is_empty {
                 at
             } else {

@@ -31,8 +31,19 @@ const SYSTEM_LABELS: [(Meaning, &[&str]); 9] = [
     (Meaning::Redundant, &[
         "opened", "geöffnet", "ouvert", "abierto", "abiertos", "aperto", "aberto", "geopend",
         "archived", "archiviert", "messages archivés", "archivé", "archivado", "archivados", "archiviati", "arquivado", "gearchiveerd",
-        "category personal", "category social", "category promotions", "category updates", "category forums", "category purchases", "category travel", "category bills",
     ]),
+];
+
+/// The word for "category" in each language, with the names of Gmail's categories.
+#[rustfmt::skip]
+const CATEGORIES: [(&str, &[&str]); 7] = [
+    ("category", &["personal", "social", "promotions", "updates", "forums", "purchases", "travel", "bills"]),
+    ("kategorie", &["persönlich", "privat", "soziale netzwerke", "werbung", "benachrichtigungen", "neuigkeiten", "foren", "käufe", "reisen", "rechnungen"]),
+    ("catégorie", &["personnel", "réseaux sociaux", "promotions", "notifications", "mises à jour", "forums", "achats", "voyages", "factures"]),
+    ("categoría", &["personal", "social", "promociones", "notificaciones", "actualizaciones", "foros", "compras", "viajes", "facturas"]),
+    ("categoria", &["personale", "social", "promozioni", "aggiornamenti", "forum", "acquisti", "viaggi", "fatture"]),
+    ("categoria", &["pessoal", "social", "promoções", "atualizações", "fóruns", "compras", "viagens", "faturas"]),
+    ("categorie", &["persoonlijk", "sociaal", "reclame", "updates", "forums", "aankopen", "reizen", "facturen"]),
 ];
 
 /// Sets the folders and flags of a message from the value of its `X-Gmail-Labels`.
@@ -86,6 +97,16 @@ fn meaning(name: &str) -> Option<Meaning> {
     if let Some("kategorie" | "catégorie" | "categoría" | "categoria" | "categorie") = before_colon
     {
         return Some(Meaning::Redundant);
+    }
+    // Without the colon, only a known name tells a category from a user's label.
+    if let Some((word, rest)) = name.split_once(' ') {
+        let rest = rest.trim_matches(|c: char| !c.is_alphanumeric());
+        if CATEGORIES
+            .iter()
+            .any(|(known, names)| *known == word && names.contains(&rest))
+        {
+            return Some(Meaning::Redundant);
+        }
     }
     let known = SYSTEM_LABELS
         .iter()

@@ -428,3 +428,12 @@ fn a_users_link_to_another_users_maildir_is_refused() {
         assert_eq!(opened.is_ok(), is_followed, "{opened:?}");
     }
 }
+
+#[test]
+fn empty_uidl_field_stands_for_the_unique_name() {
+    let root = tree(&[
+        ("cur/a,S=5:2,S", MAIL),
+        ("dovecot-uidlist", "3 V7 N2\n1 P :a,S=5:2,\n"),
+    ]);
+    assert_eq!(Found::maildir(root.path()).uidls(), ["a,S=5"]);
+}

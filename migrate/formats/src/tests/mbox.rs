@@ -43,7 +43,7 @@ fn dovecot_sample_is_split_by_content_length_and_loses_its_fields() {
 }
 
 #[test]
-fn a_separator_needs_an_empty_line_and_a_date() {
+fn from_lines_in_prose_are_not_separators() {
     let body = format!("A: 1\n\nFrom the manual\nNote: x\n{FROM}\nFrom \nno header\n");
     let found = parse(format!("{FROM}{body}\n{FROM}A: 2\n\n\n\nFrom \nA: 3\n"));
     assert_eq!(
@@ -343,4 +343,26 @@ fn directories_named_like_metadata_keep_their_folders() {
 fn thunderbirds_undated_separator_may_follow_dated_ones() {
     let found = parse(format!("{FROM}A: 1\n\nFrom - \nA: 2\n"));
     assert_eq!(found.texts(), ["A: 1\r\n", "A: 2\r\n"]);
+}
+
+#[test]
+fn dated_separator_before_a_header_needs_no_empty_line() {
+    for separator in [FROM, "From - Tue Mar 03 09:00:00 2015\n"] {
+        let found = parse(format!("{separator}A: 1\n\ntext\n").repeat(5));
+        assert_eq!(found.texts(), ["A: 1\r\n\r\ntext\r\n"; 5]);
+    }
+    let in_header = parse(format!("{FROM}A: 1\n{FROM}B: 2\n\ntext\n"));
+    assert_eq!(in_header.messages.len(), 1);
+}
+
+#[test]
+fn takeout_category_without_a_colon_is_dropped_but_a_similar_label_is_kept() {
+    let found = parse(
+        "From 1@xxx Fri Oct 30 09:33:41 +0000 2020\n\
+         X-Gmail-Labels: Kategorie Werbung,Kategorie A\nA: 1\n",
+    );
+    assert_eq!(
+        found.messages[0].labels,
+        [Label::Named("Kategorie A".to_owned())]
+    );
 }
