@@ -19,6 +19,7 @@
 
 mod address;
 mod base_subject;
+mod binary_parts;
 mod case;
 mod character_reference;
 mod charset;
@@ -47,6 +48,7 @@ mod transfer;
 
 pub use address::parse_address_list;
 pub use base_subject::{BaseSubject, extract_base_subject};
+pub use binary_parts::{encode_binary_parts, normalize_message};
 pub use case::{fold_case, fold_char};
 pub use character_reference::decode_character_reference;
 pub use charset::{decode as decode_or_guess_charset, decode_charset};

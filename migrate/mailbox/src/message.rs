@@ -62,3 +62,13 @@ pub struct StoredMessage {
     /// Reason why the message cannot be read. The caller should report it.
     pub damage: Option<String>,
 }
+
+impl StoredMessage {
+    /// Encodes binary parts for an APPEND to another server, which would convert their line
+    /// endings. A literal cannot carry NUL either (RFC 9051 §4.3.1).
+    pub fn encode_binary_parts(&mut self) {
+        if let Some(encoded) = mailrook_mime::encode_binary_parts(&self.content) {
+            self.content = encoded;
+        }
+    }
+}

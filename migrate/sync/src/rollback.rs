@@ -291,6 +291,7 @@ impl Pass<'_> {
             }
         }
         page.retain(|message| message.damage.is_none());
+        page.iter_mut().for_each(StoredMessage::encode_binary_parts);
         let link = &mut self.checkpoint.links[at];
         let intent = |message: &StoredMessage| {
             (

@@ -7,6 +7,7 @@
 use std::{fmt, io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use mailrook_mime::encode_binary_parts;
 use mailrook_net::{
     ClientConnection, ConnectionLimiter, ConnectionLimits, PeerAddress, SessionId, ShutdownSignal,
     Stream,
@@ -186,6 +187,9 @@ impl Conversation {
         let is_ascii =
             sender.is_ascii() && recipients.iter().all(|(to, _)| to.to_string().is_ascii());
         let utf8 = if is_ascii { "" } else { " SMTPUTF8" };
+        // The session converts line endings, which would corrupt a binary part (RFC 6152 §3).
+        let encoded = encode_binary_parts(message).map(Bytes::from);
+        let message = encoded.as_ref().unwrap_or(message);
         let size = message.len();
         let parameters = joined(parameters);
         let mail = format!("MAIL FROM:<{sender}> SIZE={size} BODY=8BITMIME{utf8}{parameters}");

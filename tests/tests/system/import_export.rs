@@ -500,4 +500,20 @@ fn export_to_maildir_or_over_imap_is_readable_in_dovecot() {
             .for_each(|message| message.uid = 0);
     }
     assert_eq!(found, expected);
+
+    // Only a verbatim copy still has a binary part.
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("binary");
+    let mbox = "From a Tue Mar  3 09:00:00 2015\nX-Mailrook-Export: {\"verbatim\":true}\n\
+                Content-Type: image/png\r\nContent-Transfer-Encoding: binary\r\n\r\nPNG\r\n\x1a\n\n";
+    fs::write(&file, mbox).unwrap();
+    let source = format!("mbox:{}", file.display());
+    succeed(&node, &["import", &account.user, "--from", &source]);
+    for copied in [1, 0] {
+        let (_, report, errors) = run(&node, &export, &format!("{}\n", by_imap.password));
+        assert_eq!(total(&report, "copied"), copied, "{report} {errors}");
+    }
+    let found = folders(&mut old.imap(by_imap).unwrap());
+    let last = found["INBOX"].messages.last().unwrap();
+    assert!(last.content.ends_with("\r\nUE5HDQoaCg==\r\n"), "{last:?}");
 }

@@ -215,7 +215,8 @@ impl Remote {
         progress.arrived = 0;
         while let Some(page) = pages.next().await.map_err(Failure::Here)? {
             let mut missing = Vec::new();
-            for message in page {
+            for mut message in page {
+                message.encode_binary_parts();
                 let uid = message.entry.uid;
                 if let Some(damage) = message.damage {
                     progress.failures.insert(uid, damage);

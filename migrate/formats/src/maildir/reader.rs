@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use mailrook_mime::to_crlf;
+use mailrook_mime::{normalize_message, to_crlf};
 use mailrook_types::{Timestamp, Uid, UidValidity};
 
 use super::{
@@ -184,19 +184,24 @@ impl Reader {
         unique: &str,
         letters: &str,
     ) -> io::Result<Message> {
-        let details = match self
+        let json = self
             .details
             .get(unique.as_bytes())
-            .map_err(io::Error::other)?
-        {
-            Some(json) => serde_json::from_str(&json)?,
+            .map_err(io::Error::other)?;
+        let details = match &json {
+            Some(json) => serde_json::from_str(json)?,
             None => MessageDetails::default(),
         };
         let keywords = self.courier_keywords.get(unique.as_bytes());
         // The sizes in the file's name are often wrong, and are ignored.
         let mut content = files::read(file)?;
         if !details.verbatim {
-            content = to_crlf(read_decompressed(content, DECOMPRESSED_BYTES_MAX)?);
+            content = read_decompressed(content, DECOMPRESSED_BYTES_MAX)?;
+            // An export has converted every line ending, also in binary parts.
+            content = match json {
+                Some(_) => to_crlf(content),
+                None => normalize_message(content),
+            };
         }
         if content.is_empty() {
             return Err(io::Error::other(

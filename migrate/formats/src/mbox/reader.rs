@@ -3,7 +3,7 @@
 
 use std::{io::Read, path::Path};
 
-use mailrook_mime::{HeaderField, parse_header_fields, to_crlf, unfold};
+use mailrook_mime::{HeaderField, normalize_message, parse_header_fields, to_crlf, unfold};
 use mailrook_types::{SystemFlags, Uid, UidValidity};
 
 use super::{
@@ -214,7 +214,10 @@ fn read_foreign(raw: &RawMessage, message: &mut Message) -> Option<()> {
     }
     kept.extend_from_slice(&raw.content[header_len..]);
     // mboxo cannot be told from mboxrd, so a line `>From ` in it loses its `>` too.
-    message.content = to_crlf(if raw.has_length { kept } else { unquote(&kept) });
+    if !raw.has_length {
+        kept = unquote(&kept);
+    }
+    message.content = normalize_message(kept);
     Some(())
 }
 

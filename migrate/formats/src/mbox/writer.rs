@@ -8,6 +8,7 @@ use std::{
 };
 
 use chrono::DateTime;
+use mailrook_mime::encode_binary_parts;
 use mailrook_types::{SystemFlags, Timestamp};
 
 use super::{EXPORT_FIELD, X_STATUS_LETTERS, needs_quoting};
@@ -80,7 +81,8 @@ impl FolderWriter for Writer {
 /// Writes a message without metadata.
 pub fn write_plain(out: &mut impl Write, date: Timestamp, content: &[u8]) -> io::Result<()> {
     write_separator(out, date)?;
-    for line in lines(content) {
+    let encoded = encode_binary_parts(content);
+    for line in lines(encoded.as_deref().unwrap_or(content)) {
         let line = line
             .strip_suffix(b"\r\n")
             .or(line.strip_suffix(b"\n"))

@@ -366,3 +366,21 @@ fn takeout_category_without_a_colon_is_dropped_but_a_similar_label_is_kept() {
         [Label::Named("Kategorie A".to_owned())]
     );
 }
+
+#[test]
+fn binary_part_keeps_its_bytes_in_mbox_and_maildir() {
+    let raw = "Content-Type: image/png\nContent-Transfer-Encoding: binary\n\nPNG\r\n\x1a\n";
+    let mut written = Vec::new();
+    write_plain(&mut written, mailrook_types::Timestamp(0), raw.as_bytes()).unwrap();
+    let root = tree(&[("cur/a:2,", raw)]);
+    for found in [
+        parse(format!("{FROM}{raw}\n")),
+        parse(written),
+        Found::maildir(root.path()),
+    ] {
+        assert!(
+            found.texts()[0].ends_with("\r\n\r\nUE5HDQoaCg==\r\n"),
+            "{found:?}"
+        );
+    }
+}

@@ -97,3 +97,16 @@ async fn no_colleague_gets_a_submission_that_the_queue_refuses() {
     rig.front.submit(submission).await.unwrap();
     assert_eq!((rig.count(OTHER).await, rig.jobs().await), (1, 1));
 }
+
+#[tokio::test]
+async fn binary_part_of_a_submission_keeps_its_bytes() {
+    let rig = Rig::open().await;
+    let mut submission = submission(&rig, &[OTHER]).await;
+    submission.message = Bytes::from(format!(
+        "From: {USER}\r\nContent-Type: image/png\r\nContent-Transfer-Encoding: binary\r\n\r\n\
+         PNG\r\n\x1a\n"
+    ));
+    rig.front.submit(submission).await.unwrap();
+    let mail = rig.mail(OTHER, "INBOX").await;
+    assert!(mail[0].1.ends_with("\r\n\r\nUE5HDQoaCg==\r\n"));
+}

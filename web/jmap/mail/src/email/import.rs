@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use mailrook_jmap::{
     Arguments, CallContext, Id, Invocation, MethodError, MethodErrorType, SetError, SetErrorType,
 };
-use mailrook_mime::{parse_date, parse_header_fields};
-use mailrook_store_api::shard::EmailRecord;
+use mailrook_mime::{normalize_message, parse_date, parse_header_fields};
+use mailrook_store_api::{StoreError, shard::EmailRecord};
 use mailrook_types::Timestamp;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -112,6 +112,9 @@ async fn import_email(
         let text = "the blob does not begin with a header field";
         return Err(SetError::new(SetErrorType::InvalidEmail, text));
     }
+    // RFC 8621 §4.8 lets the server repair a message. IMAP and POP3 need CRLF, and no binary parts.
+    let raw = tokio::task::spawn_blocking(move || normalize_message(raw)).await;
+    let raw = raw.map_err(|error| store_set_error(StoreError::Internal(error.to_string())))?;
     let steps = if mailboxes.len() > 1 { 2 } else { 1 };
     let email = NewEmail {
         received: received

@@ -429,3 +429,26 @@ async fn the_junk_filter_learns_from_moves_and_keywords() {
         assert!(learnt.is_ok(), "{patch}");
     }
 }
+
+#[tokio::test]
+async fn import_converts_line_endings_and_encodes_binary_parts() {
+    let rig = Rig::new().await;
+    let inbox = rig.mailbox("Inbox").await;
+    let binary = "Content-Type: image/png\nContent-Transfer-Encoding: binary\n\n\0\n\r";
+    for (blob, file, size, encoding) in [
+        ("Ut", "Subject: x\n\na\nb\n", 6, Value::Null),
+        ("Ub", binary, 3, json!(" base64")),
+    ] {
+        rig.upload(blob, file.as_bytes());
+        let emails = json!({blob: {"blobId": blob, "mailboxIds": {inbox.clone(): true}}});
+        let response = rig
+            .call("Email/import", json!({"emails": emails}))
+            .await
+            .unwrap();
+        let id = response["created"][blob]["id"].as_str().unwrap();
+        let field = "header:Content-Transfer-Encoding";
+        let email = get(&rig, id, json!(["bodyStructure", field])).await;
+        assert_eq!(email["bodyStructure"]["size"], json!(size));
+        assert_eq!(email[field], encoding);
+    }
+}
