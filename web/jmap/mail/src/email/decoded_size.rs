@@ -62,25 +62,31 @@ pub(crate) fn part_size(part: &BodyPart, body: &BodyRanges) -> u64 {
     }
 }
 
-/// Decoded size of base64 data with uniform lines, computed from its first and last bytes.
+/// Decoded size of base64 data. The lines between `head` and `tail` are assumed to be as long as
+/// the last complete line of `head`.
 fn base64_size(len: usize, head: &[u8], tail: &[u8]) -> u64 {
-    let is_letter = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/');
-    let line = head.iter().take_while(|byte| is_letter(byte)).count();
-    let line_end = head[line..]
-        .iter()
-        .take_while(|byte| !is_letter(byte))
-        .count();
-    let behind = tail
-        .iter()
-        .rev()
-        .take_while(|byte| !is_letter(byte))
-        .count();
-    let encoded = len - behind;
-    let letters = match line {
-        0 => 0,
-        _ => encoded - encoded / (line + line_end) * line_end,
+    let count = |text: &[u8]| text.iter().filter(|byte| is_letter(**byte)).count() as u64;
+    let mut starts = line_starts(head).rev();
+    let (last, previous) = (starts.next().unwrap_or(0), starts.next().unwrap_or(0));
+    let line = &head[previous..last];
+    let letters = if head.len() - last > line.len() {
+        // The data is not wrapped.
+        count(head) + (len - head.len() - tail.len()) as u64 + count(tail)
+    } else {
+        let tail = &tail[line_starts(tail).next().unwrap_or(0)..];
+        let between = (len - last - tail.len()) as u64;
+        count(&head[..last]) + between * count(line) / line.len() as u64 + count(tail)
     };
-    letters as u64 * 3 / 4
+    letters * 3 / 4
+}
+
+/// Offsets of the letters that follow a line ending.
+fn line_starts(text: &[u8]) -> impl DoubleEndedIterator<Item = usize> {
+    (1..text.len()).filter(move |at| is_letter(text[*at]) && !is_letter(text[*at - 1]))
+}
+
+fn is_letter(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/')
 }
 
 #[cfg(test)]
@@ -89,6 +95,22 @@ mod tests {
     use mailrook_mime::parse_structure;
 
     use super::*;
+
+    #[test]
+    fn irregular_first_and_last_lines_do_not_change_the_size() {
+        for first in ["", "\r\n", "AAAA\r\n", "\r\n\r\nAAAAAAAA\n"] {
+            for last in ["", "AA==\r\n\r\n", "AAAA\r\n\r\nAAA="] {
+                for (letters, ending) in [(76, "\r\n"), (64, "\n"), (76, "\r\n\r\n"), (76, "")] {
+                    let lines = ("A".repeat(letters) + ending).repeat(500);
+                    let text = format!("{first}{lines}{last}");
+                    let expected = text.matches('A').count() as u64 * 3 / 4;
+                    let ((head, tail), bytes) = (edges(&(0..text.len())), text.as_bytes());
+                    let size = base64_size(bytes.len(), &bytes[head], &bytes[tail]);
+                    assert_eq!(size, expected, "{first:?} {ending:?} {last:?}");
+                }
+            }
+        }
+    }
 
     #[test]
     fn sizes_of_files_are_exact() {
