@@ -82,6 +82,11 @@ impl AdminClient {
         }
     }
 
+    /// True if all requests go to the server process on this machine.
+    pub fn is_local(&self) -> bool {
+        matches!(self.endpoint, Endpoint::Socket(_))
+    }
+
     /// Returns the name and the role that the server assigns to this client.
     pub async fn session(&self) -> Result<ConsoleSession, AdminClientError> {
         let sent = self.send_http(Request::get("/v1/session"), Vec::new(), REPLY_BYTES_MAX);

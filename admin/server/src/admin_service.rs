@@ -7,7 +7,7 @@ use bytes::Bytes;
 use mailrook_admin_api::{
     AdminReply, AdminRequest, RestoreBatch, RoleGrant, ServerHealth, ServerStatus,
 };
-use mailrook_migrate_mailbox::MailRequest;
+use mailrook_migrate_mailbox::{MailRequest, Pipelines};
 use mailrook_trace::AuditLog;
 
 use super::{
@@ -33,6 +33,7 @@ pub struct AdminEntryPoint {
     admin: OnceLock<RequestHandler>,
     auditor: OnceLock<Auditor>,
     authenticator: OnceLock<AdminAuthenticator>,
+    imports: Pipelines,
 }
 
 impl AdminEntryPoint {
@@ -43,6 +44,7 @@ impl AdminEntryPoint {
             admin: OnceLock::new(),
             auditor: OnceLock::new(),
             authenticator: OnceLock::new(),
+            imports: Pipelines::default(),
         })
     }
 
@@ -104,7 +106,7 @@ impl AdminEntryPoint {
     /// Handles a request sent by `mailrook import` or `mailrook export`.
     pub async fn mail(&self, request: MailRequest) -> Result<Vec<u8>, AdminError> {
         match self.admin.get() {
-            Some(admin) => Ok(request.serve(admin.stores()).await),
+            Some(admin) => Ok(request.serve(admin.stores(), &self.imports).await),
             None => Err(self.not_ready()),
         }
     }

@@ -33,6 +33,15 @@ pub(crate) struct Counts {
     pub(crate) failed: u64,
 }
 
+impl Counts {
+    /// Records the arrival of messages that were provisionally counted as failed.
+    pub(crate) fn confirm(&mut self, copied: u64, present: u64) {
+        self.copied += copied;
+        self.present += present;
+        self.failed -= copied + present;
+    }
+}
+
 impl Report {
     pub(crate) fn folder(&mut self, name: &MailboxName) -> &mut Counts {
         self.folders.entry(name.clone()).or_default()

@@ -12,7 +12,7 @@ use mailrook_types::{
 
 use crate::{
     AddedMessages, Folder, FolderList, ForeignMessage, Grantee, MailError, OpenedFolder,
-    StoredMessage, Stores,
+    PipelinePosition, StoredMessage, Stores,
     local::LocalAccount,
     request::{self, Request, Response, WireRequest, WireResponse},
 };
@@ -225,6 +225,32 @@ impl AccountMail {
         messages: Vec<ForeignMessage>,
     ) -> Result<AddedMessages, MailError> {
         self.call(request::add(folder.clone(), messages)).await
+    }
+
+    /// Opens a pipeline for [`AccountMail::add_pipelined`], and returns its first position. `None`
+    /// if batches must be sent one at a time.
+    pub async fn open_pipeline(&self) -> Result<Option<PipelinePosition>, MailError> {
+        // A pipeline exists in one process, but a URL may lead to a load balancer.
+        if !matches!(&*self.0, Target::Remote { client, .. } if client.is_local()) {
+            return Ok(None);
+        }
+        match self.call(request::open_pipeline()).await {
+            // Version 0.2.0 does not know the request.
+            Err(MailError::Refused(_)) => Ok(None),
+            other => other.map(Some),
+        }
+    }
+
+    /// Like [`AccountMail::add_messages`], but calls may overlap. Batches are committed in the order
+    /// of their positions, and none after one that has failed.
+    pub async fn add_pipelined(
+        &self,
+        position: PipelinePosition,
+        folder: &Folder,
+        messages: Vec<ForeignMessage>,
+    ) -> Result<AddedMessages, MailError> {
+        self.call(request::add_pipelined(position, folder.clone(), messages))
+            .await
     }
 
     /// Replaces the flags of messages; unknown UIDs are ignored. Returns the keywords that were

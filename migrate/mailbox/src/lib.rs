@@ -23,6 +23,7 @@ mod folder_names;
 mod local;
 mod mail_request;
 mod message;
+mod pipeline;
 mod request;
 #[cfg(test)]
 mod tests;
@@ -41,3 +42,4 @@ pub use mailrook_store_api::shard::{
     ForeignNumbers, MessageIndexEntry, MessageOrigin, MigrationFence, StoredUidl, UidChoice, Uidl,
 };
 pub use message::{AddOutcome, AddedMessages, ForeignMessage, StoredMessage};
+pub use pipeline::{PipelinePosition, Pipelines};

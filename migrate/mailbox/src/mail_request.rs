@@ -5,7 +5,7 @@ use mailrook_kv::RecordError;
 use mailrook_types::Address;
 
 use crate::{
-    MailError, Stores,
+    MailError, Pipelines, Stores,
     local::LocalAccount,
     request::{Request, Response, WireRequest, WireResponse},
 };
@@ -30,11 +30,11 @@ impl MailRequest {
     }
 
     /// Executes the request, and returns the body of the response.
-    pub async fn serve(self, stores: Stores) -> Vec<u8> {
-        WireResponse(self.execute(stores).await).encode()
+    pub async fn serve(self, stores: Stores, pipelines: &Pipelines) -> Vec<u8> {
+        WireResponse(self.execute(stores, pipelines).await).encode()
     }
 
-    async fn execute(self, stores: Stores) -> Result<Response, MailError> {
+    async fn execute(self, stores: Stores, pipelines: &Pipelines) -> Result<Response, MailError> {
         let WireRequest {
             user,
             request,
@@ -57,7 +57,16 @@ impl MailRequest {
             )));
         }
         let local = LocalAccount::new(stores, account.id, None);
-        local.execute(request).await
+        match request {
+            Request::OpenPipeline => Ok(Response::Pipeline(pipelines.open())),
+            Request::AddPipelined(position, folder, messages) => {
+                let turn = pipelines.turn(position)?;
+                let added = local.add(folder, messages, Some(&turn)).await?;
+                turn.finish();
+                Ok(Response::Added(added))
+            }
+            other => local.execute(other).await,
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AddedMessages, Folder, FolderList, ForeignMessage, Grantee, MailError, OpenedFolder,
-    StoredMessage,
+    PipelinePosition, StoredMessage,
 };
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -36,6 +36,8 @@ pub(crate) enum Request {
     SetFlags(MailboxId, Vec<(Uid, Flags)>),
     Expunge(MailboxId, UidSet),
     SetUidls(MailboxId, Vec<StoredUidl>),
+    OpenPipeline,
+    AddPipelined(PipelinePosition, Folder, Vec<ForeignMessage>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -53,6 +55,7 @@ pub(crate) enum Response {
     SkippedGrantees(Vec<(Grantee, String)>),
     Added(AddedMessages),
     DroppedKeywords(Vec<Keyword>),
+    Pipeline(PipelinePosition),
 }
 
 calls! {
@@ -142,6 +145,20 @@ calls! {
 
     pub(crate) fn add(folder: Folder, messages: Vec<ForeignMessage>) -> AddedMessages {
         Request::Add(folder, messages);
+        Response::Added(added) => added,
+    }
+
+    pub(crate) fn open_pipeline() -> PipelinePosition {
+        Request::OpenPipeline;
+        Response::Pipeline(first) => first,
+    }
+
+    pub(crate) fn add_pipelined(
+        position: PipelinePosition,
+        folder: Folder,
+        messages: Vec<ForeignMessage>,
+    ) -> AddedMessages {
+        Request::AddPipelined(position, folder, messages);
         Response::Added(added) => added,
     }
 

@@ -12,7 +12,10 @@ use mailrook_types::{
     UidSet, UidValidity,
 };
 
-use crate::*;
+use crate::{
+    request::{Request, WireRequest},
+    *,
+};
 
 const FENCE: MigrationFence = MigrationFence {
     token: 1,
@@ -89,11 +92,16 @@ async fn a_batch_arrives_once_and_byte_for_byte_although_replies_are_lost() {
     let (cluster, stores, account) = start().await;
     let mail = AccountMail::claim(stores, account, FENCE).await.unwrap();
     let inbox = open_inbox(&mail).await.unwrap();
-    let lens = [200_000, 0, 200_000, 1_100_000, 10];
-    let batch: Vec<_> = (1..)
+    // Two inline bodies fill a command, in which an uploaded one takes no room.
+    let lens = [125_000, 0, 1_100_000, 125_000, 125_000];
+    let mut batch: Vec<_> = (1..)
         .zip(lens)
         .map(|(n, len)| message(n * 900, len))
         .collect();
+    for message in batch.iter_mut().filter(|of| !of.content.is_empty()) {
+        let header = b"Content-Type: image/png\r\n\r\n";
+        message.content[..header.len()].copy_from_slice(header);
+    }
     cluster.set_loses_replies(true);
     let lost = mail.add_messages(&inbox, batch.clone()).await;
     assert!(matches!(lost, Err(MailError::Unavailable(_))), "{lost:?}");
@@ -105,7 +113,7 @@ async fn a_batch_arrives_once_and_byte_for_byte_although_replies_are_lost() {
         .outcomes;
     let is_added = |outcome: &AddOutcome| matches!(outcome, AddOutcome::Added(_));
     let added: Vec<_> = outcomes.iter().map(is_added).collect();
-    assert_eq!(added, [false, false, true, true, true]);
+    assert_eq!(added, [false, false, false, false, true]);
     let stored = read_all(&mail, &inbox)
         .await
         .into_iter()
@@ -191,4 +199,35 @@ async fn below_the_feature_level_only_reading_works() {
     let folder = &mail.folders().await.unwrap().folders[0];
     assert_eq!(mail.uidls(folder, None).await, Ok(Vec::new()));
     assert_eq!(mail.acl(folder).await, Ok(Vec::new()));
+}
+
+#[tokio::test]
+async fn pipelined_batches_commit_in_order_and_stop_at_a_failure() {
+    let (_, stores, account) = start().await;
+    let mail = AccountMail::open(stores.clone(), account);
+    let inbox = open_inbox(&mail).await.unwrap();
+    let pipelines = Pipelines::default();
+    let mut position = pipelines.open();
+    let mut requests = Vec::new();
+    for uid in 1..=6 {
+        let mut folder = inbox.clone();
+        if uid == 5 {
+            folder.uid_validity = UidValidity::MAX;
+        }
+        let request = WireRequest {
+            user: address("alice"),
+            request: Request::AddPipelined(position.advance(), folder, vec![message(uid, 10)]),
+            reads_local_copy: false,
+        };
+        requests.push(MailRequest::decode(&request.encode()).serve(stores.clone(), &pipelines));
+    }
+    // The last batch arrives first.
+    let responses = futures::future::join_all(requests.into_iter().rev()).await;
+    let failed = responses
+        .iter()
+        .rev()
+        .map(|of| response_error(of).is_some());
+    assert!(failed.eq([false, false, false, false, true, true]));
+    let uids = mail.uids(&inbox).await.unwrap();
+    assert!(uids.iter().map(|uid| uid.get()).eq(1..=4), "{uids}");
 }

@@ -151,8 +151,8 @@ fn import_reports_failures_and_rerun_adds_only_missing_messages() {
     let mut imap = login(&node, account);
 
     let before = folders(&mut imap);
-    let (status, report, _) = run(&node, &dry_run, "");
-    assert_eq!((status, total(&report, "copied")), (1, 7), "{report}");
+    let (status, predicted, _) = run(&node, &dry_run, "");
+    assert_eq!((status, total(&predicted, "copied")), (1, 7), "{predicted}");
     assert_eq!(folders(&mut imap), before);
 
     let (status, report, errors) = run(&node, &import, "");
@@ -162,6 +162,9 @@ fn import_reports_failures_and_rerun_adds_only_missing_messages() {
         "{report} {errors}"
     );
     assert_eq!(status, 1);
+    for field in ["folders", "failures", "warnings"] {
+        assert_eq!(predicted[field], report[field], "{field}");
+    }
     assert!(
         report["failures"][0]["reason"]
             .as_str()
@@ -280,6 +283,51 @@ fn mbox_import_maps_files_and_gmail_labels_to_folders_and_skips_bad_files() {
     assert_eq!(json!(used), expected);
     assert!(!found.contains_key("All mail"));
     assert_eq!(list(&mut imap, "LSUB \"\" Work/2020").len(), 1);
+}
+
+#[test]
+fn import_of_several_batches_keeps_order_and_uids_as_its_dry_run_predicts() {
+    let (node, directory) = (Node::start(1).unwrap(), tempfile::tempdir().unwrap());
+    let (account, file) = (node.account(0), directory.path().join("mbox"));
+    let source = format!("mbox:{}", file.display());
+    let import = ["import", &account.user, "--from", &source];
+    let message = |uid: u32, lines: usize| {
+        format!(
+            "From a Tue Mar  3 09:00:00 2015\nX-IMAPbase: 7 20\nX-UID: {uid}\n\
+             X-Keywords: a(b\nContent-Type: image/png\nSubject: {uid}\n\n{}\n",
+            format!("{}\n", "x".repeat(900)).repeat(lines)
+        )
+    };
+    // A large message is a batch of its own, which the small one behind it would overtake.
+    let large = [
+        message(2, 3_600),
+        message(4, 1),
+        message(6, 3_600),
+        message(8, 1),
+    ];
+    let changed = [message(4, 1), message(8, 2)];
+    for (mbox, counts) in [(large.concat(), (4, 0)), (changed.concat(), (1, 1))] {
+        fs::write(&file, mbox).unwrap();
+        let mut predicted = succeed(&node, &[&import[..], &["--dry-run"]].concat());
+        let report = succeed(&node, &import);
+        assert_eq!(
+            (total(&report, "copied"), total(&report, "present")),
+            counts
+        );
+        assert_eq!(total(&report, "failed"), 0);
+        assert!(report["warnings"].to_string().contains("was renamed"));
+        predicted["dry_run"] = json!(false);
+        assert_eq!(predicted, report);
+    }
+    let mut imap = login(&node, account);
+    imap.ok("EXAMINE INBOX").unwrap();
+    let fetched = imap.uid_fetch("1:*", "FLAGS").unwrap();
+    assert!(
+        fetched
+            .iter()
+            .map(|of| of.uid().unwrap())
+            .eq([2, 4, 6, 8, 21])
+    );
 }
 
 /// Fills an account with random mail, with gaps between its UIDs.

@@ -1,20 +1,25 @@
 //! Imports one folder or mbox file. The messages of a Takeout file go to the folders of their
 //! labels instead.
+//!
+//! Each batch is sent before the reply to the previous one is awaited. A message counts as failed
+//! from when it is read until the server confirms it, so no error can leave it out of the report.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use mailrook_migrate_formats::{
     self as formats, AclEntry, Message, Problem, SourceFolder, SpillMap,
 };
 use mailrook_migrate_mailbox::{
-    AddOutcome, Folder, ForeignMessage, ForeignNumbers, Grantee, MailError, MappedFolder,
-    OpenedFolder, StoredUidl, UidChoice, Uidl, map_flags,
+    AddOutcome, AddedMessages, Folder, ForeignMessage, ForeignNumbers, Grantee, MailError,
+    MappedFolder, OpenedFolder, PipelinePosition, StoredUidl, UidChoice, Uidl, map_flags,
 };
 use mailrook_types::{Address, MailboxName, ModSeq, Rights, Uid};
+use tokio::{sync::mpsc, task::JoinSet};
 
 use super::{
     Import,
-    batches::{self, Pending},
+    batches::{self, Batch, Pending},
+    dry_run,
 };
 
 pub(super) struct FolderImport<'a, 'b> {
@@ -23,8 +28,27 @@ pub(super) struct FolderImport<'a, 'b> {
     subscribes: bool,
     /// Folders that have been opened; `None` in a dry run, for one that does not exist.
     opened: HashMap<MailboxName, Option<OpenedFolder>>,
+    /// Folders for which the server has refused a request. Their other messages are only counted.
+    refused: HashSet<MailboxName>,
     /// UIDLs seen so far. A POP3 client would skip a message with a duplicate UIDL.
     uidls: SpillMap<()>,
+    /// Position of the next batch; `None` if requests must not overlap.
+    pipeline: Option<PipelinePosition>,
+    in_flight: Option<SentBatch>,
+}
+
+/// Batch that awaits the server's reply.
+struct SentBatch {
+    folder: Folder,
+    /// One task, in a set so that dropping the batch cancels it.
+    request: JoinSet<Result<AddedMessages, MailError>>,
+    messages: Vec<SentMessage>,
+}
+
+struct SentMessage {
+    location: String,
+    uidl: Option<Uidl>,
+    pop3_order: Option<u32>,
 }
 
 impl FolderImport<'_, '_> {
@@ -35,7 +59,7 @@ impl FolderImport<'_, '_> {
         subscribes: bool,
     ) -> Result<(), MailError> {
         let path = source.path.clone();
-        let (metadata, mut batches) = match batches::read(source).await {
+        let (metadata, batches) = match batches::read(source).await {
             Ok(opened) => opened,
             Err(problem) => {
                 import.report.fail(problem);
@@ -46,49 +70,60 @@ impl FolderImport<'_, '_> {
             import,
             subscribes,
             opened: HashMap::new(),
+            refused: HashSet::new(),
             uidls: SpillMap::default(),
+            pipeline: None,
+            in_flight: None,
         };
-        loop {
-            let report = &mut *this.import.report;
-            let Some(batch) = batches.recv().await else {
-                report.fail(Problem::at(
-                    &path,
-                    "internal error; the rest of the folder was not read",
-                ));
-                return Ok(());
-            };
+        let unread = this.add_batches(&target, &metadata, batches).await?;
+        this.flush().await?;
+        // After a failure UIDNEXT is not raised, so that the next run can keep the remaining UIDs.
+        if let Some(why) = unread {
+            let reason = format!("the rest of the folder was not read: {why}");
+            this.import.report.fail(Problem::at(&path, reason));
+            return Ok(());
+        }
+        // Create no folder for a file whose messages all went to other folders.
+        let is_used = this.opened.is_empty() || this.opened.contains_key(&target.name);
+        if is_used && !this.refused.contains(&target.name) {
+            this.finish(&target, &metadata).await?;
+        }
+        Ok(())
+    }
+
+    /// Sends all batches. Returns the reason if the reader stopped early.
+    async fn add_batches(
+        &mut self,
+        target: &MappedFolder,
+        metadata: &formats::Folder,
+        mut batches: mpsc::Receiver<Batch>,
+    ) -> Result<Option<String>, MailError> {
+        let mut wants_pipeline = !self.import.arguments.dry_run;
+        while let Some(batch) = batches.recv().await {
+            if std::mem::take(&mut wants_pipeline) && !batch.is_last {
+                self.pipeline = self.import.mail.open_pipeline().await?;
+            }
+            let report = &mut *self.import.report;
             report.deleted += batch.deleted;
-            batch
-                .warnings
-                .into_iter()
-                .for_each(|problem| report.warn(problem));
-            batch
-                .failures
-                .into_iter()
-                .for_each(|problem| report.fail_message(&target.name, problem));
+            for problem in batch.warnings {
+                report.warn(problem);
+            }
+            for problem in batch.failures {
+                report.fail_message(&target.name, problem);
+            }
             let (own, labelled): (Vec<_>, Vec<_>) = batch
                 .messages
                 .into_iter()
                 .partition(|of| of.message.labels.is_empty());
             if !own.is_empty() {
-                this.add(&target, &metadata, own).await?;
+                self.add(target, metadata, own).await?;
             }
-            this.add_labelled(&labelled).await?;
-            // UIDNEXT is not raised, so that the next run can keep the remaining UIDs.
-            if let Some(problem) = batch.aborted {
-                let reason = format!("the rest of the folder was not read: {problem}");
-                this.import.report.fail(Problem::at(&path, reason));
-                return Ok(());
-            }
+            self.add_labelled(&labelled).await?;
             if batch.is_last {
-                break;
+                return Ok(batch.aborted.as_ref().map(Problem::to_string));
             }
         }
-        // Create no folder for a file whose messages all went to other folders.
-        if this.opened.is_empty() || this.opened.contains_key(&target.name) {
-            this.finish(&target, &metadata).await?;
-        }
-        Ok(())
+        Ok(Some("internal error".to_owned()))
     }
 
     async fn add_labelled(&mut self, messages: &[Pending]) -> Result<(), MailError> {
@@ -111,8 +146,8 @@ impl FolderImport<'_, '_> {
                 ));
             }
             let group = group.into_iter().cloned().collect();
-            let result = self.add(&target, &formats::Folder::default(), group).await;
-            self.import.report.isolate(&name, result)?;
+            self.add(&target, &formats::Folder::default(), group)
+                .await?;
         }
         Ok(())
     }
@@ -170,10 +205,92 @@ impl FolderImport<'_, '_> {
         batch: Vec<Pending>,
     ) -> Result<(), MailError> {
         let name = &target.name;
-        let opened = match self.open(target, metadata).await? {
-            Some(opened) if !self.import.arguments.dry_run => opened,
-            opened => return self.predict(name, opened, &batch).await,
+        self.import.report.folder(name).failed += batch.len() as u64;
+        // A failure also fails the next batch in flight, which must not be another folder's.
+        let is_same_folder = self
+            .in_flight
+            .as_ref()
+            .is_some_and(|sent| sent.folder.name == *name);
+        if self.pipeline.is_none() || !is_same_folder {
+            self.flush().await?;
+        }
+        if self.refused.contains(name) {
+            return Ok(());
+        }
+        let result = self.send(target, metadata, batch).await;
+        self.isolate(name, result)
+    }
+
+    /// Waits for the batch in flight.
+    async fn flush(&mut self) -> Result<(), MailError> {
+        let Some(sent) = self.in_flight.take() else {
+            return Ok(());
         };
+        let name = sent.folder.name.clone();
+        let result = self.confirm(sent).await;
+        self.isolate(&name, result)
+    }
+
+    /// Gives up a folder after an error. Propagates an error that would affect all folders.
+    fn isolate(
+        &mut self,
+        name: &MailboxName,
+        result: Result<(), MailError>,
+    ) -> Result<(), MailError> {
+        if result.is_err() {
+            self.refused.insert(name.clone());
+            (self.pipeline, self.in_flight) = (None, None);
+        }
+        self.import.report.isolate(name, result)
+    }
+
+    /// Sends a batch, and then waits for the previous one.
+    async fn send(
+        &mut self,
+        target: &MappedFolder,
+        metadata: &formats::Folder,
+        batch: Vec<Pending>,
+    ) -> Result<(), MailError> {
+        let name = &target.name;
+        let opened = self.open(target, metadata).await?;
+        let keeps_uids = opened.as_ref().is_some_and(|opened| opened.keeps_uids);
+        let (foreign, messages) = self.convert(name, keeps_uids, batch);
+        let folder = match opened.map(|opened| opened.folder) {
+            Some(folder) if !self.import.arguments.dry_run => folder,
+            existing => {
+                let present = dry_run::count_present(&self.import.mail, existing, &foreign).await?;
+                let counts = self.import.report.folder(name);
+                counts.confirm(foreign.len() as u64 - present, present);
+                return Ok(());
+            }
+        };
+        let (mail, to) = (self.import.mail.clone(), folder.clone());
+        let position = self.pipeline.as_mut().map(PipelinePosition::advance);
+        let mut request = JoinSet::new();
+        request.spawn(async move {
+            match position {
+                Some(position) => mail.add_pipelined(position, &to, foreign).await,
+                None => mail.add_messages(&to, foreign).await,
+            }
+        });
+        let sent = SentBatch {
+            folder,
+            request,
+            messages,
+        };
+        match self.in_flight.replace(sent) {
+            Some(previous) => self.confirm(previous).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Maps the metadata of a batch, and warns of what changes.
+    fn convert(
+        &mut self,
+        name: &MailboxName,
+        keeps_uids: bool,
+        batch: Vec<Pending>,
+    ) -> (Vec<ForeignMessage>, Vec<SentMessage>) {
         let (mut messages, mut rest) = (Vec::new(), Vec::new());
         for Pending {
             location,
@@ -190,7 +307,7 @@ impl FolderImport<'_, '_> {
                 ));
             }
             messages.push(ForeignMessage {
-                uid: match message.uid.filter(|_| opened.keeps_uids) {
+                uid: match message.uid.filter(|_| keeps_uids) {
                     Some(uid) => UidChoice::Prefer(uid, origin),
                     None => UidChoice::New(origin),
                 },
@@ -198,74 +315,57 @@ impl FolderImport<'_, '_> {
                 date: message.date,
                 content: std::mem::take(&mut message.content),
             });
-            rest.push((location, message));
+            rest.push(SentMessage {
+                uidl: self.uidl(name, &message, &location),
+                pop3_order: message.pop3_order,
+                location,
+            });
         }
-        let added = self
-            .import
-            .mail
-            .add_messages(&opened.folder, messages)
-            .await?;
+        (messages, rest)
+    }
+
+    /// Waits for the reply to a batch, reports it, and stores the UIDLs.
+    async fn confirm(&mut self, mut sent: SentBatch) -> Result<(), MailError> {
+        let Some(Ok(reply)) = sent.request.join_next().await else {
+            return Err(MailError::Refused(
+                "internal error while sending messages".to_owned(),
+            ));
+        };
+        let (added, name) = (reply?, &sent.folder.name);
         for keyword in added.dropped_keywords {
             let reason =
                 format!("the keyword {keyword} was left out: the folder has too many keywords");
             self.import.report.warn(Problem::new(name, reason));
         }
         let (mut outcomes, mut uidls) = (added.outcomes.into_iter(), Vec::new());
-        for (location, message) in rest {
+        for message in sent.messages {
             let unanswered =
                 || AddOutcome::Failed("the server did not confirm the message".to_owned());
             let outcome = outcomes.next().unwrap_or_else(unanswered);
-            if let Some(uid) = outcome.uid().filter(|_| name.is_inbox()) {
-                uidls.extend(self.uidl(&opened.folder, uid, &message, &location));
+            if let Some(uid) = outcome.uid() {
+                uidls.extend(message.stored_uidl(&sent.folder, uid));
             }
             let report = &mut *self.import.report;
             match outcome {
-                AddOutcome::Added(_) => report.folder(name).copied += 1,
-                AddOutcome::Present(_) => report.folder(name).present += 1,
-                AddOutcome::Failed(why) => report.fail_message(name, Problem::new(location, why)),
+                AddOutcome::Added(_) => report.folder(name).confirm(1, 0),
+                AddOutcome::Present(_) => report.folder(name).confirm(0, 1),
+                AddOutcome::Failed(why) => report.fail(Problem::new(message.location, why)),
             }
         }
         // Also for messages that are present: an earlier run may have stopped just before this.
         if !uidls.is_empty() {
-            self.import.mail.set_uidls(&opened.folder, uidls).await?;
+            self.import.mail.set_uidls(&sent.folder, uidls).await?;
         }
         Ok(())
     }
 
-    /// Counts the messages that a real run would add. It assumes that the same UID and UIDVALIDITY
-    /// identify the same message on both sides.
-    async fn predict(
-        &mut self,
-        name: &MailboxName,
-        opened: Option<OpenedFolder>,
-        batch: &[Pending],
-    ) -> Result<(), MailError> {
-        let mut present = 0;
-        if let Some(OpenedFolder { folder, keeps_uids }) = opened {
-            let uids = self.import.mail.uids(&folder).await?;
-            let origins = batch.iter().map(|pending| pending.origin).collect();
-            let found = self.import.mail.find_origins(&folder, origins).await?;
-            let here = found.into_iter().zip(batch);
-            let here = here.filter_map(|(found, pending)| {
-                found.or(pending.message.uid.filter(|_| keeps_uids))
-            });
-            present = here.filter(|uid| uids.contains(*uid)).count();
-        }
-        let counts = self.import.report.folder(name);
-        counts.present += present as u64;
-        counts.copied += (batch.len() - present) as u64;
-        Ok(())
-    }
-
-    /// Returns the UIDL to store for a message; `None` if it equals the default that POP3 derives.
-    fn uidl(
-        &mut self,
-        inbox: &Folder,
-        uid: Uid,
-        message: &Message,
-        location: &str,
-    ) -> Option<StoredUidl> {
-        let text = message.uidl.as_ref()?.as_bytes();
+    /// Returns the UIDL of a message in INBOX, if it is valid and unique.
+    fn uidl(&mut self, folder: &MailboxName, message: &Message, location: &str) -> Option<Uidl> {
+        let text = message
+            .uidl
+            .as_ref()
+            .filter(|_| folder.is_inbox())?
+            .as_bytes();
         let is_new = self.uidls.get(text).and_then(|known| match known {
             Some(()) => Ok(false),
             None => self.uidls.insert(text, ()).map(|()| true),
@@ -280,14 +380,7 @@ impl FolderImport<'_, '_> {
             self.import.report.warn(Problem::new(location, reason));
             return None;
         };
-        let is_default =
-            message.pop3_order.is_none() && uidl == Uidl::derived(inbox.uid_validity, uid);
-        // Dovecot counts from 1, and lists the messages without a position last.
-        let order = message
-            .pop3_order
-            .and_then(|order| order.checked_sub(1))
-            .unwrap_or(u32::MAX);
-        (!is_default).then_some(StoredUidl { uid, order, uidl })
+        Some(uidl)
     }
 
     /// Creates the folder if it had no message, and sets its UIDNEXT and ACL.
@@ -297,41 +390,63 @@ impl FolderImport<'_, '_> {
         metadata: &formats::Folder,
     ) -> Result<(), MailError> {
         let opened = self.open(target, metadata).await?;
-        let Some(OpenedFolder { folder, keeps_uids }) =
-            opened.filter(|_| !self.import.arguments.dry_run)
-        else {
-            return Ok(());
-        };
         let Import {
+            client,
             mail,
             report,
             arguments,
             ..
         } = &mut *self.import;
-        if keeps_uids {
-            mail.finish_folder(&folder).await?;
-        }
-        if metadata.acl.is_empty() {
-            return Ok(());
-        }
         let mut warn = |grantee: String, why: String| {
             report.warn(Problem::new(
-                &folder.name,
+                &target.name,
                 format!("not shared with {grantee}: {why}"),
             ));
         };
-        let mut acl = mail.acl(&folder).await?;
+        let mut entries = Vec::new();
         for entry in &metadata.acl {
             match parse_acl_entry(entry, &arguments.address) {
-                Ok((grantee, _)) if acl.iter().any(|(known, _)| *known == grantee) => {}
-                Ok(entry) => acl.push(entry),
+                Ok(entry) => entries.push(entry),
                 Err(why) => warn(entry.grantee.clone(), why),
             }
         }
-        for (grantee, why) in mail.set_acl(&folder, acl).await? {
+        let skipped = match opened.filter(|_| !arguments.dry_run) {
+            None => dry_run::unknown_grantees(client, entries).await?,
+            Some(OpenedFolder { folder, keeps_uids }) => {
+                if keeps_uids {
+                    mail.finish_folder(&folder).await?;
+                }
+                if entries.is_empty() {
+                    return Ok(());
+                }
+                let mut acl = mail.acl(&folder).await?;
+                for entry in entries {
+                    if !acl.iter().any(|(known, _)| *known == entry.0) {
+                        acl.push(entry);
+                    }
+                }
+                mail.set_acl(&folder, acl).await?
+            }
+        };
+        for (grantee, why) in skipped {
             warn(grantee.to_string(), why);
         }
         Ok(())
+    }
+}
+
+impl SentMessage {
+    /// Returns the UIDL to store; `None` if it equals the default that POP3 derives.
+    fn stored_uidl(&self, inbox: &Folder, uid: Uid) -> Option<StoredUidl> {
+        let uidl = self.uidl.clone()?;
+        let is_default =
+            self.pop3_order.is_none() && uidl == Uidl::derived(inbox.uid_validity, uid);
+        // Dovecot counts from 1, and lists the messages without a position last.
+        let order = self
+            .pop3_order
+            .and_then(|order| order.checked_sub(1))
+            .unwrap_or(u32::MAX);
+        (!is_default).then_some(StoredUidl { uid, order, uidl })
     }
 }
 

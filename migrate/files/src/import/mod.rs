@@ -4,10 +4,12 @@
 //! only what is missing and keeps no state of its own.
 
 mod batches;
+mod dry_run;
 mod folder;
 mod names;
 
 use clap::Args;
+use mailrook_admin_api::AdminClient;
 use mailrook_admin_cli::{CliError, Context};
 use mailrook_migrate_formats::{Problem, Source};
 use mailrook_migrate_mailbox::{AccountMail, FolderList, MailError};
@@ -46,6 +48,7 @@ pub struct ImportArguments {
 /// State of an import that all its folders share.
 struct Import<'a> {
     arguments: &'a ImportArguments,
+    client: AdminClient,
     mail: AccountMail,
     /// The account's folders and subscriptions before the import.
     before: FolderList,
@@ -63,8 +66,7 @@ pub fn run_import(arguments: &ImportArguments, context: &Context) -> Result<(), 
     let mut report = Report::default();
     report.dry_run = arguments.dry_run;
     let result = context.ask_all(|client| async {
-        let mail = AccountMail::connect(client, arguments.address.clone());
-        let result = import(arguments, source, mail, &mut report).await;
+        let result = import(arguments, source, client, &mut report).await;
         result.map_err(|error| fatal(&arguments.address, error))
     });
     report.finish(
@@ -78,15 +80,18 @@ pub fn run_import(arguments: &ImportArguments, context: &Context) -> Result<(), 
 async fn import(
     arguments: &ImportArguments,
     source: Source,
-    mail: AccountMail,
+    client: AdminClient,
     report: &mut Report,
 ) -> Result<(), MailError> {
+    let mail = AccountMail::connect(client.clone(), arguments.address.clone());
     let before = mail.folders().await?;
+    dry_run::check_level(&mail, &before).await?;
     let names = Names::new(arguments.into.clone());
     let targets = names.map_folders(&source, report);
     let subscriptions = names.map_subscriptions(&source, &targets);
     let mut import = Import {
         arguments,
+        client,
         mail,
         before,
         names,

@@ -74,7 +74,12 @@ impl LocalAccount {
                     .map(Response::SkippedGrantees);
             }
             Request::Add(folder, messages) => {
-                return self.add(folder, messages).await.map(Response::Added);
+                return self.add(folder, messages, None).await.map(Response::Added);
+            }
+            Request::OpenPipeline | Request::AddPipelined(..) => {
+                return Err(MailError::Refused(
+                    "only the admin API has pipelines".to_owned(),
+                ));
             }
             Request::SetFlags(id, flags) => {
                 return self

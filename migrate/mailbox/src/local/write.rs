@@ -4,7 +4,8 @@ use std::{
     collections::BTreeMap,
     iter, mem,
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::Arc,
+    sync::{Arc, LazyLock},
+    thread,
 };
 
 use mailrook_store_api::{
@@ -16,11 +17,17 @@ use parking_lot::Mutex;
 use tokio::{sync::oneshot, task::spawn_blocking};
 
 use super::LocalAccount;
-use crate::{AddOutcome, AddedMessages, Folder, ForeignMessage, MailError, internal_date};
+use crate::{
+    AddOutcome, AddedMessages, Folder, ForeignMessage, MailError, internal_date, pipeline::Turn,
+};
 
 /// Size at which a store command is full. The store client sends up to 384 KiB inline; more would
 /// be uploaded first, and so be written twice.
 const COMMAND_BYTES: usize = 360 << 10;
+
+/// Size above which the store client uploads a body before its command. Such a body takes no room
+/// in the command, and the uploads of one command run concurrently.
+const INLINE_BODY_BYTES: usize = 128 << 10;
 
 /// Maximum number of UIDLs or UID ranges in a command: 260 KB at most.
 const COMMAND_ITEMS: usize = 1_000;
@@ -29,7 +36,8 @@ const COMMAND_ITEMS: usize = 1_000;
 const PREPARED_BYTES: usize = 128 << 10;
 
 /// Number of threads that parse and compress while earlier messages are being committed.
-const PREPARED_AT_ONCE: usize = 2;
+static PREPARED_AT_ONCE: LazyLock<usize> =
+    LazyLock::new(|| thread::available_parallelism().map_or(1, usize::from));
 
 type Prepared = (UidChoice, Arc<PreparedMessage>, Flags, Timestamp);
 
@@ -69,19 +77,27 @@ fn add_dropped(all: &mut Vec<Keyword>, dropped: Vec<Keyword>) {
 }
 
 impl LocalAccount {
-    pub(super) async fn add(
+    /// Adds a batch. With a `turn`, it is prepared at once, but committed only when that comes.
+    pub(crate) async fn add(
         &self,
         folder: Folder,
         messages: Vec<ForeignMessage>,
+        turn: Option<&Turn>,
     ) -> Result<AddedMessages, MailError> {
         let runs = split_by_size(messages, PREPARED_BYTES, |message| message.content.len());
         let mut added = AddedMessages::default();
         let (mut command, mut bytes) = (Vec::new(), 0);
-        for run in prepare_in_background(runs, prepare) {
+        let runs = prepare_in_background(runs, prepare);
+        if let Some(turn) = turn {
+            turn.wait().await?;
+        }
+        for run in runs {
             let run = run.await;
             for message in run.map_err(|error| StoreError::Internal(error.to_string()))? {
                 let len = message.as_ref().ok().map(|(_, message, flags, _)| {
-                    message.stored_len() + AppendRequest::message_metadata_len(message, flags)
+                    let body = message.stored_len();
+                    let inline = if body <= INLINE_BODY_BYTES { body } else { 0 };
+                    inline + AppendRequest::message_metadata_len(message, flags)
                 });
                 // A failure also ends the command, so that the outcomes stay in order.
                 if len.is_none_or(|len| bytes + len > COMMAND_BYTES) {
@@ -186,7 +202,7 @@ fn prepare_in_background(
     };
     let (senders, receivers): (Vec<_>, Vec<_>) = runs.iter().map(|_| oneshot::channel()).unzip();
     let queue = Arc::new(Mutex::new(runs.into_iter().zip(senders)));
-    for _ in 0..PREPARED_AT_ONCE.min(receivers.len()) {
+    for _ in 0..receivers.len().min(*PREPARED_AT_ONCE) {
         let queue = Arc::clone(&queue);
         spawn_blocking(move || {
             for (run, sender) in iter::from_fn(|| queue.lock().next()) {
