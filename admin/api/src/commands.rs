@@ -1196,6 +1196,19 @@ operations! {
             next_page: BayesLearnt { next, .. } => *after = Some(next?);
         }
 
+        /// Trains the spam classifier on an account's newest spam and read mail, as after an import.
+        BayesSeed {
+            user: Address,
+        } => {
+            operation: write "bayes-seed" in Spam;
+            call: bayes_seed -> usize;
+            reply: BayesLearnt { learnt, .. } => learnt;
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: Some(user.to_string());
+        }
+
         /// Shows the size of the global spam training data, or of a user's training data.
         BayesStats {
             #[serde(default)]

@@ -47,6 +47,9 @@ pub struct MigrationExceptions {
     /// True to drop the earlier exceptions first.
     #[serde(default)]
     pub clear: bool,
+    /// True not to train the spam filter on the account's mail. `clear` does not undo this.
+    #[serde(default)]
+    pub no_training: bool,
 }
 
 impl MigrationExceptions {

@@ -37,6 +37,15 @@ impl RequestHandler {
                 label,
                 after,
             } => self.learn_mailbox(&user, &mailbox, label, after).await,
+            AdminRequest::BayesSeed { user } => {
+                let account = self.known_account(&user).await?.id;
+                let learnt = self.bayes.seed(&*self.mailstore, account).await?;
+                Ok(AdminReply::BayesLearnt {
+                    learnt,
+                    read: learnt,
+                    next: None,
+                })
+            }
             AdminRequest::BayesStats { user } => {
                 let stats = self.bayes.stats(self.account_of(user).await?).await?;
                 Ok(AdminReply::BayesKnown(BayesStatistics {

@@ -16,7 +16,8 @@
 //!   `compaction` writes snapshots.
 //! - `training` labels messages, and `user_limit` caps one user's influence on the site model.
 //! - `classification` computes a score from the counts.
-//! - [`JunkTrainer`] trains in the background on users' mailbox actions.
+//! - [`JunkTrainer`] trains in the background on users' mailbox actions, and `seeding` on
+//!   migrated or imported mail.
 //!
 //! *Architecture Invariant:* this crate knows no sessions and no filters. It never rejects mail,
 //! and never delays it by more than [`REFRESH_TIMEOUT`]. If the store does not respond, the cached
@@ -29,6 +30,7 @@ mod model;
 mod model_copy;
 mod rows;
 mod scope;
+mod seeding;
 mod trainer;
 mod training;
 mod user_action;

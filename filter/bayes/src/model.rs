@@ -23,7 +23,7 @@ const USER_BYTES_MIN: usize = 512;
 
 /// Bayes classifier. All sessions of a process share one cached copy of each model.
 pub struct JunkClassifier {
-    shared: Arc<dyn SharedTables>,
+    pub(crate) shared: Arc<dyn SharedTables>,
     site: Arc<ModelCopy>,
     users: Cache<AccountId, Arc<ModelCopy>>,
 }

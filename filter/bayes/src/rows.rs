@@ -8,6 +8,7 @@
 //! | `m` digest | [`TrainedMessage`] |
 //! | `f` | compaction lock |
 //! | `t` kind, reset count, period | a user's contributions to the site model ([`user_limit`](crate::user_limit)) |
+//! | `s` label | number of a user's messages that [`seeding`](crate::seeding) has trained |
 //!
 //! *Size.* In a page, a token is stored as a delta from the previous token plus two counts: 5 bytes
 //! in a snapshot of a million tokens, or 5 MB in 110 pages. In the journal a token also takes 5
@@ -155,6 +156,14 @@ impl ModelScope {
     /// the counter.
     pub(crate) fn user_limit_key(self, of: &[u8]) -> Vec<u8> {
         self.key(b't', of)
+    }
+
+    /// Returns the key of the counter of messages that seeding has trained.
+    pub(crate) fn seeded_key(self, label: TrainingLabel) -> Vec<u8> {
+        match label {
+            TrainingLabel::Junk => self.key(b's', b"j"),
+            TrainingLabel::Good => self.key(b's', b"g"),
+        }
     }
 
     fn compaction_lock_key(self) -> Vec<u8> {

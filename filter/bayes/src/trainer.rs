@@ -38,7 +38,7 @@ const MESSAGES_PER_ACTION_MAX: usize = 200;
 
 /// Messages trained per batch. Each takes up to a megabyte while it is read, and a few kilobytes of
 /// tokens afterwards.
-const MESSAGES_PER_BATCH: usize = 20;
+pub(crate) const MESSAGES_PER_BATCH: usize = 20;
 
 /// Delays before retries when the store does not reply.
 const RETRY_DELAYS: [Duration; 3] = [
@@ -232,7 +232,7 @@ pub async fn read_message_tokens(
     Ok(messages)
 }
 
-async fn read_tokens(
+pub(crate) async fn read_tokens(
     store: &dyn Mailstore,
     account: AccountId,
     detail: &MessageDetail,

@@ -179,7 +179,8 @@ fn migration_service(
         sieve: services.sieve.clone(),
     };
     let (name, backends) = (config.cluster.name.clone(), Arc::clone(&services.backends));
-    MigrationService::new(name, stores, backends, Arc::clone(sessions) as _)
+    let bayes = Arc::clone(&services.bayes);
+    MigrationService::new(name, stores, bayes, backends, Arc::clone(sessions) as _)
 }
 
 /// Links this node's sessions with those of other nodes, and sets up logging of stalled sessions.

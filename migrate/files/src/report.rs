@@ -16,6 +16,9 @@ pub(crate) struct Report {
     folders: BTreeMap<MailboxName, Counts>,
     /// Messages that the source had deleted, but not yet removed from its files.
     pub(crate) deleted: u64,
+    /// Messages on which the spam filter was trained, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) trained: Option<u64>,
     /// Mail that was not copied.
     failures: Vec<Problem>,
     /// Metadata that was changed or left out.
@@ -144,6 +147,10 @@ impl Report {
         if self.deleted > 0 {
             let deleted = counted(self.deleted, "message", "messages");
             text += &format!("Skipped {deleted} that Thunderbird had deleted.\n");
+        }
+        if let Some(trained) = self.trained {
+            let trained = counted(trained, "message", "messages");
+            text += &format!("Trained the spam filter on {trained}.\n");
         }
         text
     }

@@ -447,10 +447,12 @@ fn extended(
     more: &MigrationExceptions,
     is_new: bool,
 ) -> Result<Exceptions, Refusal> {
+    let skips_training = more.no_training || (stored.skips_training && !is_new);
     let mut exceptions = match is_new || more.clear {
         true => Exceptions::default(),
         false => stored,
     };
+    exceptions.skips_training = skips_training;
     for folder in &more.exclude {
         exceptions.exclude(folder).map_err(Refusal::Refused)?;
     }

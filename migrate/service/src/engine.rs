@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures::{FutureExt, future::BoxFuture};
+use mailrook_bayes::JunkClassifier;
 use mailrook_imap_client::{ClientError, ImapClient, Login, Pop3Client, SieveClient};
 use mailrook_imap_server::ProxiedProtocol;
 use mailrook_migrate_sync::{
@@ -10,7 +11,7 @@ use mailrook_migrate_sync::{
     SyncError, SyncOptions, SyncReport, SyncStores,
 };
 use mailrook_store_api::{
-    AccountDirectory,
+    AccountDirectory, StoreFuture,
     meta::{BackendRecord, BackendSecret, ExternalHome, MetaRefusal},
 };
 use mailrook_types::{AccountId, Address};
@@ -106,6 +107,9 @@ pub(crate) trait Engine: Send + Sync + 'static {
     /// Deletes the mail that was retained because it disappeared from the back end.
     fn purge_retained(&self, account: AccountId) -> BoxFuture<'_, Result<(), SyncError>>;
 
+    /// Trains the spam filter on the copied mail. Returns the number of messages trained.
+    fn train_filter(&self, account: AccountId) -> StoreFuture<'_, usize>;
+
     /// Deletes the account's checkpoint.
     fn forget(&self, account: AccountId) -> BoxFuture<'_, Result<(), SyncError>>;
 }
@@ -120,6 +124,7 @@ pub(crate) trait AccountEngine: Send + Sync {
 /// Production engine, based on `mailrook-migrate-sync`.
 pub(crate) struct SyncEngine {
     pub stores: SyncStores,
+    pub bayes: Arc<JunkClassifier>,
     /// Connector to the back ends, which caches TLS sessions and OAuth tokens across accounts.
     pub backends: Arc<ExternalBackends>,
 }
@@ -215,6 +220,10 @@ impl Engine for SyncEngine {
 
     fn purge_retained(&self, account: AccountId) -> BoxFuture<'_, Result<(), SyncError>> {
         mailrook_migrate_sync::purge_retained(&self.stores, account).boxed()
+    }
+
+    fn train_filter(&self, account: AccountId) -> StoreFuture<'_, usize> {
+        self.bayes.seed(&*self.stores.mailstore, account).boxed()
     }
 
     fn forget(&self, account: AccountId) -> BoxFuture<'_, Result<(), SyncError>> {

@@ -243,8 +243,25 @@ impl Job {
     /// Runs a step while the account is in service, and stores its progress and its result.
     pub async fn pass(&mut self, step: Step) -> Result<StepOutcome, JobError> {
         let outcome = self.run_step(step).await?;
+        // This precedes the change of phase, so that a crash cannot skip it.
+        if self.record.phase == Phase::Copying
+            && matches!(&outcome, Ok(report) if !report.exceptions.skips_training)
+        {
+            self.train_filter().await;
+        }
         self.store_outcome(step, &outcome).await?;
         Ok(outcome)
+    }
+
+    /// Trains the spam filter. A failure does not hold up the migration: `doctor` reports a filter
+    /// that remains untrained.
+    async fn train_filter(&self) {
+        let user = &self.record.user;
+        match self.service.engine.train_filter(self.record.account).await {
+            Ok(0) => {}
+            Ok(messages) => info!(%user, messages, "trained the spam filter on migrated mail"),
+            Err(error) => warn!(%user, %error, "cannot train the spam filter on migrated mail"),
+        }
     }
 
     /// Runs a step on the job's connection to the back end.

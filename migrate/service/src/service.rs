@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_admin_server::SessionHost;
+use mailrook_bayes::JunkClassifier;
 use mailrook_migrate_sync::{SyncError, SyncStores};
 use mailrook_net::ShutdownSignal;
 use mailrook_pacing::BytePacer;
@@ -53,11 +54,16 @@ impl MigrationService {
     pub fn new(
         node: String,
         stores: SyncStores,
+        bayes: Arc<JunkClassifier>,
         backends: Arc<ExternalBackends>,
         sessions: Arc<dyn SessionHost>,
     ) -> Arc<Self> {
         let (directory, tables) = (Arc::clone(&stores.directory), Arc::clone(&stores.tables));
-        let engine = Box::new(SyncEngine { stores, backends });
+        let engine = Box::new(SyncEngine {
+            stores,
+            bayes,
+            backends,
+        });
         let sessions = Box::new(ClusterSessionCloser(sessions));
         Arc::new(Self::with(node, directory, tables, engine, sessions))
     }

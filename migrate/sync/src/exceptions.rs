@@ -18,6 +18,8 @@ pub struct Exceptions {
     accepted: BTreeSet<String>,
     /// True if a pass may remove any number of messages.
     pub accepts_removal: bool,
+    /// True if the spam filter must not be trained on the account's mail.
+    pub skips_training: bool,
 }
 
 impl Exceptions {

@@ -330,6 +330,29 @@ fn import_of_several_batches_keeps_order_and_uids_as_its_dry_run_predicts() {
     );
 }
 
+#[test]
+fn import_trains_the_spam_filter_once_unless_told_not_to() {
+    let (node, directory) = (Node::start(1).unwrap(), tempfile::tempdir().unwrap());
+    for name in ["Inbox", "Spam"] {
+        let mbox =
+            format!("From a Tue Mar  3 09:00:00 2015\nStatus: RO\nSubject: {name}\n\ntext\n");
+        fs::write(directory.path().join(name), mbox).unwrap();
+    }
+    let source = format!("mbox:{}", directory.path().display());
+    let import = ["import", &node.account(0).user, "--from", &source];
+    for (option, trained, known) in [
+        (Some("--no-training"), None, 0),
+        (Some("--dry-run"), None, 0),
+        (None, Some(2), 1),
+        (None, None, 1),
+    ] {
+        let report = succeed(&node, &[&import[..], option.as_slice()].concat());
+        assert_eq!(report["trained"].as_u64(), trained, "{report}");
+        let stats = succeed(&node, &["bayes", "stats"]);
+        assert_eq!(json!([stats["junk"], stats["good"]]), json!([known, known]));
+    }
+}
+
 /// Fills an account with random mail, with gaps between its UIDs.
 fn fill(imap: &mut Imap, seed: u64, names: &[&str], keywords: usize, pieces: &[&str]) {
     let mut rng = StdRng::seed_from_u64(seed);

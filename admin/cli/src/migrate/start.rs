@@ -37,6 +37,9 @@ pub struct Arguments {
     /// Drop the earlier --exclude and --accept options
     #[arg(long)]
     clear_exceptions: bool,
+    /// Do not train the spam filter on the copied mail
+    #[arg(long)]
+    no_training: bool,
     /// Only log in and show what would be copied
     #[arg(long)]
     dry_run: bool,
@@ -98,6 +101,7 @@ pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<(), CliErr
                 exclude: arguments.exclude.clone(),
                 accept: arguments.accept.clone(),
                 clear: arguments.clear_exceptions,
+                no_training: arguments.no_training,
             };
         }
         if let (Some(rate), false) = (arguments.rate, dry_run) {

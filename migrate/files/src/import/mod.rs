@@ -9,7 +9,7 @@ mod folder;
 mod names;
 
 use clap::Args;
-use mailrook_admin_api::AdminClient;
+use mailrook_admin_api::{AdminClient, AdminRequest};
 use mailrook_admin_cli::{CliError, Context};
 use mailrook_migrate_formats::{Problem, Source};
 use mailrook_migrate_mailbox::{AccountMail, FolderList, MailError};
@@ -40,6 +40,9 @@ pub struct ImportArguments {
     /// Import under this folder; a single mbox file or the Maildir root goes into it instead of INBOX
     #[arg(long = "into-mailbox", alias = "into", value_name = "MAILBOX", value_parser = MailboxName::parse)]
     into: Option<MailboxName>,
+    /// Do not train the spam filter on the account's mail
+    #[arg(long)]
+    no_training: bool,
     /// Read all mail and show what would be imported, but change nothing
     #[arg(long)]
     dry_run: bool,
@@ -111,6 +114,9 @@ async fn import(
         let result = FolderImport::run(&mut import, folder, target, subscriptions.is_none()).await;
         import.report.isolate(&name, result)?;
     }
+    if !arguments.dry_run && !arguments.no_training {
+        import.train_filter().await;
+    }
     match subscriptions {
         Some(names) if !arguments.dry_run => {
             import
@@ -122,6 +128,23 @@ async fn import(
 }
 
 impl Import<'_> {
+    /// Trains the spam filter. A failure is only a warning, because it loses no mail.
+    async fn train_filter(&mut self) {
+        let user = &self.arguments.address;
+        match self
+            .client
+            .send(AdminRequest::bayes_seed(user.clone()))
+            .await
+        {
+            Ok(trained) => self.report.trained = (trained > 0).then_some(trained as u64),
+            Err(error) => {
+                let reason =
+                    format!("cannot train the spam filter: {error}; use `mailrook bayes train`");
+                self.report.warn(Problem::new(user, reason));
+            }
+        }
+    }
+
     /// Adds subscriptions. If `is_complete`, also unsubscribes from the unused default folders that
     /// are not in `names`.
     async fn subscribe(

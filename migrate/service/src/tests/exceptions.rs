@@ -1,11 +1,13 @@
-//! Storage and lifetime of `--exclude` and `--accept`.
+//! Storage and lifetime of `--exclude`, `--accept` and `--no-training`.
 
-use mailrook_admin_api::{AdminRequest, MigrationAccount, MigrationExceptions, MigrationState};
+use mailrook_admin_api::{
+    AdminRequest, MigrationAccount, MigrationExceptions, MigrationState, Secret,
+};
 use mailrook_migrate_sync::Exceptions;
 
 use super::{
     CUTOVER, FINISH, following,
-    world::{Trouble, World},
+    world::{PASSWORD, Trouble, World},
 };
 use crate::{engine::Step, table::EXCEPTIONS_ROWS};
 
@@ -19,6 +21,7 @@ async fn accept(world: &World, item: &str, clear: bool) -> Option<String> {
             exclude: Vec::new(),
             accept: vec![item.to_owned()],
             clear,
+            no_training: false,
         },
     };
     let call = AdminRequest::migration_start(vec![account], false, false);
@@ -59,6 +62,30 @@ async fn removal_is_accepted_for_one_pass() {
     assert!(!world.mail.lock().exceptions.accepts_removal);
 }
 
+#[tokio::test(start_paused = true)]
+async fn initial_copy_trains_the_spam_filter_unless_told_not_to() {
+    for no_training in [false, true] {
+        let world = World::new().await;
+        let account = MigrationAccount {
+            user: world.user.clone(),
+            login: None,
+            password: Some(Secret::new(PASSWORD.to_owned())),
+            exceptions: MigrationExceptions {
+                no_training,
+                ..MigrationExceptions::default()
+            },
+        };
+        let call = AdminRequest::migration_start(vec![account], false, false);
+        assert_eq!(world.ask(call.request).await.error, None);
+        // A repeated `start` keeps the choice.
+        assert_eq!(world.start().await.error, None);
+        let _node = world.start_node("first");
+        world.settled().await;
+        assert_eq!(world.change(CUTOVER).await.state, MigrationState::CutOver);
+        assert_eq!(world.mail.lock().trainings, u32::from(!no_training));
+    }
+}
+
 #[test]
 fn stored_exceptions_keep_their_format() {
     let mut exceptions = Exceptions::default();
@@ -67,6 +94,6 @@ fn stored_exceptions_keep_their_format() {
     exceptions.accept("removal").unwrap();
     assert_eq!(
         EXCEPTIONS_ROWS.encode(&exceptions),
-        b"\x00\x01\x01A\x01\x08folder B\x01"
+        b"\x00\x01\x01A\x01\x08folder B\x01\x00"
     );
 }

@@ -54,6 +54,7 @@ pub struct Mail {
     pub is_exclusive: bool,
     pub has_checkpoint: bool,
     pub is_purged: bool,
+    pub trainings: u32,
     /// Writes of the user to a fenced shard.
     pub refused_writes: u32,
     pub longest_switch: Duration,
@@ -495,6 +496,11 @@ impl Engine for Node {
             Ok(())
         })
         .boxed()
+    }
+
+    fn train_filter(&self, _: AccountId) -> StoreFuture<'_, usize> {
+        self.mail.lock().trainings += 1;
+        async { Ok(0) }.boxed()
     }
 
     fn forget(&self, _: AccountId) -> BoxFuture<'_, Result<(), SyncError>> {
