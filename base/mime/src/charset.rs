@@ -3,15 +3,18 @@
 //! encoding_rs handles the web's charsets. This module adds others found in mail: stateful ones
 //! (`iso2022`), DOS code pages (`code_page`), UTF-7 (RFC 2152), UTF-32, and Windows names for
 //! charsets. Text with a missing, unknown or us-ascii label is decoded as UTF-8, with invalid bytes
-//! decoded as windows-1252, because mislabelled mail is usually one of the two.
+//! decoded as windows-1252, because mislabelled mail is usually one of the two. Bodies
+//! are long enough for a better guess (`detection`).
 
 mod code_page;
+mod detection;
 mod iso2022;
 
 use std::sync::LazyLock;
 
 use encoding_rs::{CoderResult, Encoding};
 
+pub(crate) use self::detection::BodyDecoder;
 use self::{
     code_page::{UpperHalf, code_page},
     iso2022::Iso2022Decoder,

@@ -6,7 +6,7 @@ use std::{convert::Infallible, ops::ControlFlow};
 use mailrook_types::BodyPart;
 
 use crate::{
-    charset::{TextDecoder, is_known_charset},
+    charset::{BodyDecoder, is_known_charset},
     html::render_lines,
     limits::CHUNK_BYTES,
     part_header::find_parameter,
@@ -29,7 +29,7 @@ pub struct PartText {
 pub fn read_part_text(body: &[u8], part: &BodyPart, bytes_max: usize) -> PartText {
     let label = find_parameter(&part.fields.parameters, "charset").unwrap_or_default();
     let label = String::from_utf8_lossy(label);
-    let mut charset = TextDecoder::new(&label);
+    let mut charset = BodyDecoder::new(&label);
     let known_transfer = TransferDecoder::new(&part.fields.encoding);
     let has_unknown_label =
         known_transfer.is_err() || !(label.is_empty() || is_known_charset(&label));

@@ -15,7 +15,7 @@ use std::ops::ControlFlow;
 use mailrook_types::{BodyPart, PartContent};
 
 use crate::{
-    charset::TextDecoder,
+    charset::BodyDecoder,
     encoded_word::decode_header_into,
     header::parse_header_fields,
     html::rendered_text_across_markup,
@@ -161,7 +161,7 @@ fn decode_body(
     mut see: impl FnMut(&str),
 ) -> ControlFlow<()> {
     let label = find_parameter(&part.fields.parameters, "charset").unwrap_or_default();
-    let mut charset = TextDecoder::new(&String::from_utf8_lossy(label));
+    let mut charset = BodyDecoder::new(&String::from_utf8_lossy(label));
     let mut transfer =
         TransferDecoder::new(&part.fields.encoding).unwrap_or_else(|_| TransferDecoder::identity());
     // Most texts are short and ASCII, and need no copy.
