@@ -11,6 +11,7 @@ use percent_encoding::{percent_decode, percent_encode_byte};
 
 use crate::{
     charset,
+    header::unfold,
     limits::{PARAMETERS_MAX, TOKEN_BYTES_MAX},
     token::FieldCursor,
 };
@@ -88,11 +89,10 @@ fn parse_section(cursor: &mut FieldCursor<'_>) -> Option<ParameterSection> {
     let mut value = Vec::new();
     if cursor.peek() == Some(b'"') {
         cursor.quoted_string(&mut value);
+    } else if let Some(file_name) = file_name_with_spaces(&name, cursor) {
+        value = file_name;
     } else {
-        // Accept more characters than a token allows, because `name=a/b` and 8-bit names are
-        // common.
-        let end = |byte| matches!(byte, b';' | b'(' | b' ' | b'\t' | b'\r' | b'\n' | 0);
-        value.extend_from_slice(cursor.take_until(end));
+        value.extend_from_slice(cursor.take_until(ends_unquoted_value));
     }
     let (base, extended) = match name.strip_suffix('*') {
         Some(base) => (base, true),
@@ -112,6 +112,31 @@ fn parse_section(cursor: &mut FieldCursor<'_>) -> Option<ParameterSection> {
         extended,
         value,
     })
+}
+
+/// Accepts more characters than a token allows, because `name=a/b` and 8-bit names are common.
+fn ends_unquoted_value(byte: u8) -> bool {
+    matches!(byte, b';' | b'(' | b' ' | b'\t' | b'\r' | b'\n' | 0)
+}
+
+/// Reads a file name that should have been quoted, such as `report (1).pdf`. Consumes nothing if
+/// the first word is followed only by a comment, or by a parameter without its semicolon.
+fn file_name_with_spaces(parameter: &str, cursor: &mut FieldCursor<'_>) -> Option<Vec<u8>> {
+    let base = parameter.split('*').next()?;
+    if !base.eq_ignore_ascii_case("filename") && !base.eq_ignore_ascii_case("name") {
+        return None;
+    }
+    let start = cursor.position();
+    let whole = cursor.take_until(|byte| byte == b';');
+    let mut words = FieldCursor::new(whole);
+    words.take_until(ends_unquoted_value);
+    words.skip_cfws();
+    let rest = &whole[words.position()..];
+    if rest.is_empty() || (rest.contains(&b'=') && !rest.starts_with(b"=?")) {
+        cursor.seek(start);
+        return None;
+    }
+    Some(unfold(whole))
 }
 
 /// Joins the sections of each name, in the order in which the names first appear.
@@ -274,5 +299,22 @@ mod tests {
             encode_extended_parameter("naïve (1).txt".as_bytes()),
             b"utf-8''na%C3%AFve%20%281%29.txt"
         );
+    }
+
+    #[test]
+    fn unquoted_file_name_keeps_its_spaces() {
+        for (written, name) in [
+            ("a b.txt ", "a b.txt"),
+            ("a\r\n b.txt", "a b.txt"),
+            ("report (1).pdf", "report (1).pdf"),
+            ("=?utf-8?q?a?= =?utf-8?q?b?=", "=?utf-8?q?a?= =?utf-8?q?b?="),
+            ("a.txt (a; comment)", "a.txt"),
+            ("a.txt\r\n size=3", "a.txt"),
+        ] {
+            for key in ["name", "FileName"] {
+                let parameters = read(&format!("a/b; {key}={written}; charset=x y"));
+                assert_eq!(parameters, [pair(key, name), pair("charset", "x")]);
+            }
+        }
     }
 }
