@@ -28,7 +28,7 @@ export function partKey(part: BodyPart): string {
 }
 
 function textOf(email: Email, part: BodyPart): string | undefined {
-  const isText = part.type === "text/plain" || part.type === "text/html";
+  const isText = ["text/plain", "text/html", "text/markdown"].includes(part.type);
   return isText ? email.bodyValues[part.partId ?? ""]?.value : undefined;
 }
 

@@ -16,7 +16,7 @@ use crate::{
     MailMethods,
     account::MailAccount,
     blob_id::{BlobId, BlobSource},
-    email::decode_detail,
+    email::{decode_detail, remove_file_prefix},
 };
 
 /// Storage for files that users upload to create emails.
@@ -117,7 +117,8 @@ impl MailAccount<'_> {
             let Some(message) = blob else {
                 return Ok(None);
             };
-            let raw = message.read_all().await?;
+            let mut raw = message.read_all().await?;
+            remove_file_prefix(&mut raw);
             let (_, structure) = parse_structure(&raw);
             blob = part_range(&structure, numbers).map(|(range, encoding)| {
                 let part = slice_range(&raw, range.start as usize..range.end as usize);

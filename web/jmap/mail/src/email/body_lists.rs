@@ -45,7 +45,15 @@ impl<'m> BodyLists<'m> {
     fn add_parts(&mut self, parts: Vec<NumberedPart<'m>>, mut around: Surroundings<'_>) {
         let (text_len, html_len) = (self.text.len(), self.html.len());
         for (index, part) in parts.into_iter().enumerate() {
-            let media_type = part.media_type();
+            let mut media_type = part.media_type();
+            // Markdown is readable as it is (RFC 7763 §1.1). As an alternative, it would repeat
+            // the plain text.
+            if media_type == "text/markdown"
+                && around.multipart != "alternative"
+                && part.name().is_none()
+            {
+                media_type = "text/plain".to_owned();
+            }
             if let Some(subtype) = media_type.strip_prefix("multipart/")
                 && part.is_multipart()
             {
@@ -315,5 +323,36 @@ mod tests {
         let leaves = NumberedPart::root(&structure).leaves();
         let ids: Vec<&str> = leaves.iter().map(|part| &*part.id).collect();
         assert_eq!(ids, ["1", "2.1", "2.2"]);
+    }
+
+    #[test]
+    fn type_names_the_root_of_related_parts() {
+        let related = "multipart/related;type=\"Text/HTML\"";
+        expect(
+            &[related, " image/png - A", " text/html - B"],
+            "B",
+            "B",
+            "A",
+            true,
+        );
+        let nested = [
+            related,
+            " multipart/alternative",
+            "  text/html - A",
+            " text/html - B",
+        ];
+        expect(&nested, "A", "A", "B", true);
+    }
+
+    #[test]
+    fn markdown_is_a_body_unless_it_is_a_file_or_an_alternative() {
+        expect(&["text/markdown - A"], "A", "A", "", false);
+        expect(&["text/markdown;name=a.md - A"], "", "", "A", true);
+        let both = [
+            "multipart/alternative",
+            " text/plain - A",
+            " text/markdown inline - B",
+        ];
+        expect(&both, "A", "A", "B", false);
     }
 }

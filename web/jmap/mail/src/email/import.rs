@@ -106,8 +106,9 @@ async fn import_email(
     context.budget.spend(0)?;
     let blob = account.find_blob(&blob).await.map_err(store_set_error)?;
     let blob = blob.ok_or_else(|| wrong_blob("there is no such blob"))?;
-    let raw = blob.read_all().await.map_err(store_set_error)?;
+    let mut raw = blob.read_all().await.map_err(store_set_error)?;
     context.budget.spend(raw.len())?;
+    remove_file_prefix(&mut raw);
     if !looks_like_message(&raw) {
         let text = "the blob does not begin with a header field";
         return Err(SetError::new(SetErrorType::InvalidEmail, text));
@@ -127,6 +128,22 @@ async fn import_email(
     };
     let email = account.create_email(names, email).await?;
     Ok((email, steps))
+}
+
+/// Removes what precedes the message in a saved file: a byte order mark, and the `From ` line of
+/// an mbox (RFC 4155 §2).
+pub(crate) fn remove_file_prefix(raw: &mut Vec<u8>) {
+    let file = raw.as_slice();
+    let mut message = file.strip_prefix(b"\xef\xbb\xbf").unwrap_or(file);
+    // `From : a@b` is a header field (RFC 5322 §4.5.2).
+    if (message.starts_with(b"From ") || message.starts_with(b">From "))
+        && !looks_like_message(message)
+        && let Some(end) = message.iter().position(|byte| *byte == b'\n')
+    {
+        message = &message[end + 1..];
+    }
+    let prefix_len = file.len() - message.len();
+    raw.drain(..prefix_len);
 }
 
 /// True if the first line is a header field, as in every message.

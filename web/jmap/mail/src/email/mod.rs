@@ -25,7 +25,7 @@ pub(crate) use self::{
     changes::{email_changes, thread_changes},
     copy::copy,
     get::get,
-    import::import,
+    import::{import, remove_file_prefix},
     parse::parse,
     set::{is_successor, set},
 };

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::{
     fields::{EmailFields, EmailProperty},
-    import::looks_like_message,
+    import::{looks_like_message, remove_file_prefix},
     message::Message,
 };
 use crate::{MailMethods, blob_id::BlobId, error::store_error};
@@ -52,14 +52,16 @@ pub(crate) async fn parse(
             not_found.push(id);
             continue;
         };
-        let raw = blob.read_all().await.map_err(store_error)?;
-        context.budget.spend(raw.len())?;
+        let mut raw = blob.read_all().await.map_err(store_error)?;
+        let size = raw.len();
+        context.budget.spend(size)?;
+        remove_file_prefix(&mut raw);
         if !looks_like_message(&raw) {
             not_parsable.push(id);
             continue;
         }
         let fields = fields.clone();
-        let write = tokio::task::spawn_blocking(move || parsed_value(source, raw, &fields));
+        let write = tokio::task::spawn_blocking(move || parsed_value(source, size, raw, &fields));
         let failed = |error| {
             store_error(StoreError::Internal(format!(
                 "cannot parse a blob: {error}"
@@ -78,13 +80,18 @@ pub(crate) async fn parse(
 }
 
 /// Builds the parsed email, with `null` for properties that only stored emails have.
-fn parsed_value(blob: BlobId, raw: Vec<u8>, fields: &EmailFields) -> Map<String, Value> {
-    let (len, blob_id) = (raw.len(), blob.to_string());
+fn parsed_value(
+    blob: BlobId,
+    size: usize,
+    raw: Vec<u8>,
+    fields: &EmailFields,
+) -> Map<String, Value> {
+    let blob_id = blob.to_string();
     let mut object = Map::new();
     for (name, property) in &fields.properties {
         let value = match property {
             EmailProperty::BlobId => json!(blob_id),
-            EmailProperty::Size => json!(len),
+            EmailProperty::Size => json!(size),
             _ => Value::Null,
         };
         object.insert(name.clone(), value);

@@ -38,17 +38,29 @@ impl<'m> NumberedPart<'m> {
         (1..).zip(&multipart.parts).map(child).collect()
     }
 
-    /// The children, with the root of a `multipart/related` first: the part that `start` names (RFC 2387 §3.2).
+    /// The children, with the root of a `multipart/related` first: the part that `start` names
+    /// (RFC 2387 §3.2), or else the first one of the root's declared `type` (§3.1).
     pub(crate) fn children_root_first(&self) -> Vec<NumberedPart<'m>> {
         let mut children = self.children();
-        if self.media_type() == "multipart/related"
-            && let Some(start) = parameter(&self.part.fields.parameters, "start")
-        {
+        if self.media_type() != "multipart/related" {
+            return children;
+        }
+        let parameters = &self.part.fields.parameters;
+        let by_id = parameter(parameters, "start").and_then(|start| {
             let start = Some(start.trim_matches(['<', '>', ' ']));
-            let is_root = |child: &NumberedPart<'_>| child.content_id().as_deref() == start;
-            if let Some(root) = children.iter().position(is_root) {
-                children[..=root].rotate_right(1);
-            }
+            children
+                .iter()
+                .position(|child| child.content_id().as_deref() == start)
+        });
+        let root = by_id.or_else(|| {
+            // Mailers also write `type="text/html"` for a leading `multipart/alternative`.
+            let declared = parameter(parameters, "type")?.to_ascii_lowercase();
+            children
+                .iter()
+                .position(|child| child.is_multipart() || child.media_type() == declared)
+        });
+        if let Some(root) = root {
+            children[..=root].rotate_right(1);
         }
         children
     }

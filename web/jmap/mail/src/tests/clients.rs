@@ -102,3 +102,32 @@ async fn creation_ids_stand_for_ids_in_later_calls() {
     assert_eq!(get["notFound"], json!(["#x"]));
     assert_eq!(responses[4].1["ids"], json!(["e1"]));
 }
+
+/// Notepad saves a byte order mark, and `git format-patch` writes a `From ` line.
+#[tokio::test]
+async fn saved_message_is_parsed_and_imported_without_its_file_prefix() {
+    let message = "Content-Type: multipart/mixed; boundary=b\r\nSubject: outer\r\n\r\n\
+                   --b\r\nContent-Type: message/rfc822\r\n\r\n\
+                   From joe Mon Sep 17 00:00:00 2001\r\nSubject: inner\r\n\r\nx\r\n--b--\r\n";
+    for (prefix, is_kept) in [
+        ("\u{feff}", false),
+        ("From joe Mon Sep 17 00:00:00 2001\n", false),
+        ("\u{feff}>From joe\r\n", false),
+        ("From : joe@a.test\r\n", true),
+    ] {
+        let rig = Rig::new().await;
+        let file = format!("{prefix}{message}");
+        rig.upload("Ux", file.as_bytes());
+        let parse = json!({"blobIds": ["Ux", "Ux-1"], "properties": ["subject", "size"]});
+        let response = rig.call("Email/parse", parse).await.unwrap();
+        assert_eq!(response["parsed"]["Ux"]["subject"], "outer", "{prefix}");
+        assert_eq!(response["parsed"]["Ux"]["size"], file.len());
+        assert_eq!(response["parsed"]["Ux-1"]["subject"], "inner", "{prefix}");
+
+        let inbox = rig.mailbox("Inbox").await;
+        let import = json!({"emails": {"k": {"blobId": "Ux", "mailboxIds": {inbox: true}}}});
+        let response = rig.call("Email/import", import).await.unwrap();
+        let size = if is_kept { file.len() } else { message.len() };
+        assert_eq!(response["created"]["k"]["size"], size, "{response}");
+    }
+}
