@@ -786,3 +786,12 @@ async fn event_streams_end_when_the_server_stops() {
         .unwrap()
         .unwrap();
 }
+
+#[tokio::test]
+async fn echo_does_not_need_the_core_capability() {
+    let site = Site::new().await;
+    let calls = json!([["Core/echo", {"a": 1}, "0"]]);
+    let body = json!({"using": ["urn:test:notes"], "methodCalls": calls}).to_string();
+    let answer = site.ask("POST /jmap/api", &[LOGIN, JSON], body).await;
+    assert_eq!(answer.json()["methodResponses"], calls);
+}
