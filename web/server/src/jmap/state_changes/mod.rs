@@ -22,7 +22,7 @@ use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep_until};
 
 use super::{JmapServer, polled_states::PolledStates};
-use own_account::OwnAccount;
+use own_account::{MailboxScope, OwnAccount};
 use shared_accounts::SharedAccounts;
 
 /// Data types whose states are the MODSEQ of the user's own account.
@@ -60,23 +60,14 @@ pub(super) struct StateChange {
     pub(super) changed: Map<String, Value>,
     /// Push state from which a client resumes after this change.
     pub(super) push_state: String,
+    /// True if the change reports incoming mail. Set only for a [`Consumer::Subscription`].
+    pub(super) is_delivery: bool,
 }
 
 impl StateChange {
     /// Returns the `StateChange` object.
     pub(super) fn to_json(&self) -> Value {
         json!({"@type": "StateChange", "changed": self.changed})
-    }
-
-    /// True if the change reports new mail.
-    pub(super) fn is_delivery(&self) -> bool {
-        let mut accounts = self.changed.values();
-        accounts.any(|states| {
-            states
-                .get(EMAIL_DELIVERY)
-                .or(states.get(INBOX_DELIVERY))
-                .is_some()
-        })
     }
 }
 
@@ -192,11 +183,21 @@ struct StateChanges {
 impl StateChanges {
     async fn next(&mut self) -> StateChange {
         loop {
+            let since = self.reported;
             let own = self.take_own().await;
             let mut changed = Map::new();
             if !self.is_ready(&own) {
                 changed = self.shared.take_changed().await;
             }
+            // `EmailDelivery` also changes for the user's drafts and sent mail.
+            let is_reported = own.contains_key(INBOX_DELIVERY)
+                || changed
+                    .values()
+                    .any(|shared| shared.get(EMAIL_DELIVERY).is_some());
+            let is_delivery = self.consumer == Consumer::Subscription
+                && (is_reported
+                    || (own.contains_key(EMAIL_DELIVERY)
+                        && self.own.may_have_new_unread(since, MailboxScope::All).await));
             if !own.is_empty() {
                 changed.insert(self.own.account().to_string(), own.into());
             }
@@ -205,6 +206,7 @@ impl StateChanges {
                 return StateChange {
                     changed,
                     push_state,
+                    is_delivery,
                 };
             }
             self.wait().await;
@@ -227,7 +229,11 @@ impl StateChanges {
         if self.reported < state && (self.delivery_types.is_empty() || !self.is_ready(&states)) {
             for name in self.delivery_types.clone() {
                 let has_changed = match name {
-                    INBOX_DELIVERY => self.own.may_have_new_unread(self.reported).await,
+                    INBOX_DELIVERY => {
+                        self.own
+                            .may_have_new_unread(self.reported, MailboxScope::Inbox)
+                            .await
+                    }
                     _ => self.own.may_have_new_emails(self.reported).await,
                 };
                 states.extend(has_changed.then(|| entry(name)));

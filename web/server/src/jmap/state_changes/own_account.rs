@@ -16,6 +16,13 @@ const PAGES_MAX: usize = 50;
 /// Retry delay after a node was unreachable.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
+/// Mailboxes that are searched for new mail.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum MailboxScope {
+    Inbox,
+    All,
+}
+
 /// Watches an account for changes, across node failures.
 pub(super) struct OwnAccount {
     mailstore: Arc<dyn Mailstore>,
@@ -110,8 +117,8 @@ impl OwnAccount {
         }
     }
 
-    /// True if the inbox may hold an unread email that was added after a state.
-    pub(super) async fn may_have_new_unread(&self, mut since: ModSeq) -> bool {
+    /// True if an unread email, other than a draft, may have been added after a state.
+    pub(super) async fn may_have_new_unread(&self, mut since: ModSeq, scope: MailboxScope) -> bool {
         for _ in 0..PAGES_MAX {
             let changes = self
                 .mailstore
@@ -120,7 +127,7 @@ impl OwnAccount {
                 return true;
             };
             if self
-                .is_any_unread_in_inbox(changes.created)
+                .is_any_unread(changes.created, scope)
                 .await
                 .unwrap_or(true)
             {
@@ -134,16 +141,23 @@ impl OwnAccount {
         true
     }
 
-    async fn is_any_unread_in_inbox(&self, emails: Vec<MessageId>) -> Result<bool, StoreError> {
+    async fn is_any_unread(
+        &self,
+        emails: Vec<MessageId>,
+        scope: MailboxScope,
+    ) -> Result<bool, StoreError> {
         let emails = self.mailstore.emails(self.account, emails, false).await?;
         let copies = emails
             .into_iter()
             .flatten()
             .flat_map(|email| email.locations);
-        let is_unread = |copy: &EmailLocation| !copy.flags.system.contains(SystemFlags::SEEN);
+        let is_unread = |copy: &EmailLocation| {
+            let flags = copy.flags.system;
+            !flags.contains(SystemFlags::SEEN) && !flags.contains(SystemFlags::DRAFT)
+        };
         let unread: Vec<EmailLocation> = copies.filter(is_unread).collect();
-        if unread.is_empty() {
-            return Ok(false);
+        if unread.is_empty() || scope == MailboxScope::All {
+            return Ok(!unread.is_empty());
         }
         let list = self
             .mailstore

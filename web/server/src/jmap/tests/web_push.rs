@@ -440,6 +440,7 @@ async fn inbox_delivery_is_sent_only_for_unread_mail_in_the_inbox() {
     let (rig, _node) = Rig::new().await;
     rig.subscribe(json!(["InboxDelivery"])).await;
     rig.append("Junk", SystemFlags::NONE).await;
+    rig.append("INBOX", SystemFlags::DRAFT).await;
     for _ in 0..150 {
         rig.append("INBOX", SystemFlags::SEEN).await;
     }
@@ -448,4 +449,21 @@ async fn inbox_delivery_is_sent_only_for_unread_mail_in_the_inbox() {
     sleep(SETTLED).await;
     assert_eq!(rig.service.requests.lock()[0].1["urgency"], "high");
     assert_eq!(rig.pushed().await.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_incoming_mail_is_urgent_and_has_no_topic() {
+    let (rig, _node) = Rig::new().await;
+    rig.subscribe(json!(["EmailDelivery"])).await;
+    for (mailbox, flags, urgency) in [
+        ("Drafts", SystemFlags::DRAFT, "normal"),
+        ("INBOX", SystemFlags::NONE, "high"),
+        ("Sent", SystemFlags::SEEN, "normal"),
+    ] {
+        rig.append(mailbox, flags).await;
+        sleep(SETTLED).await;
+        let (_, headers, _) = rig.service.requests.lock().pop().unwrap();
+        assert_eq!(headers["urgency"], urgency, "{mailbox}");
+        assert_eq!(headers.contains_key("topic"), urgency == "normal");
+    }
 }

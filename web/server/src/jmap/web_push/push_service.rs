@@ -68,7 +68,8 @@ pub(super) struct PushMessage {
     /// True if the message should wake a device in power-saving mode (RFC 8030 §5.3).
     is_urgent: bool,
     /// Accounts and data types that the message is about. A later message with the same subject
-    /// replaces this one while the device is offline (RFC 8030 §5.4).
+    /// replaces this one while the device is offline (RFC 8030 §5.4). Incoming mail has none,
+    /// because FCM throttles replaceable messages.
     subject: Option<String>,
 }
 
@@ -96,6 +97,7 @@ impl PushMessage {
     /// Builds the push messages for a change: one, or several if its accounts do not fit in one.
     pub(super) fn of_change(mut change: StateChange) -> Vec<PushMessage> {
         let json = change.to_json().to_string();
+        let is_delivery = change.is_delivery;
         if json.len() > PLAINTEXT_BYTES_MAX && change.changed.len() > 1 {
             let half = change.changed.len() / 2;
             let mut accounts = std::mem::take(&mut change.changed).into_iter();
@@ -103,6 +105,7 @@ impl PushMessage {
             let part = |changed| StateChange {
                 changed,
                 push_state: String::new(),
+                is_delivery,
             };
             let halves = [first, accounts.collect()].map(part);
             return halves
@@ -110,7 +113,6 @@ impl PushMessage {
                 .flat_map(PushMessage::of_change)
                 .collect();
         }
-        let is_urgent = change.is_delivery();
         let states = change.changed.values_mut().filter_map(Value::as_object_mut);
         for state in states.flat_map(Map::values_mut) {
             *state = Value::Null;
@@ -118,8 +120,8 @@ impl PushMessage {
         vec![PushMessage {
             json,
             ttl_seconds: CHANGE_TTL_SECONDS,
-            is_urgent,
-            subject: Some(json!(change.changed).to_string()),
+            is_urgent: is_delivery,
+            subject: (!is_delivery).then(|| json!(change.changed).to_string()),
         }]
     }
 }
@@ -159,7 +161,7 @@ impl WebPush {
     ) -> Result<(HeaderMap, Bytes), String> {
         let key = self.key().await.map_err(text)?;
         let authorization = key
-            .authorization(origin, &self.services.contact)
+            .authorization(origin, &self.services.contact, Timestamp::now())
             .map_err(text)?;
         let urgency = if message.is_urgent { "high" } else { "normal" };
         let mut fields = vec![
@@ -214,6 +216,7 @@ mod tests {
         let change = StateChange {
             changed: changed.clone(),
             push_state: String::new(),
+            is_delivery: false,
         };
         let mut sent = Map::new();
         for message in PushMessage::of_change(change) {
