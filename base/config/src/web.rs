@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::{
     declaration::{defaults, settings},
-    value::{boolean, choice, hostname, parsed_string},
+    value::{ByteSize, boolean, choice, hostname, parsed_string, size},
 };
 
 settings! {
@@ -25,6 +25,10 @@ settings! {
         /// in the webmail and over JMAP. Set it to `false` if unrelated users share a domain, as at
         /// a mail provider.
         directory_lookup: bool = true, boolean, reloadable, agree(Web);
+        // A user's share holds eight requests of the maximum size, and two at the minimum.
+        /// [Memory for JMAP requests and responses](jmap.md#memory) in transit, of which one user
+        /// may use an eighth; when it is used up, clients are told to retry.
+        memory_max: ByteSize = "640MB", size("160MB", "1TB");
     }
 }
 

@@ -21,6 +21,7 @@ mod download;
 mod events;
 mod journal;
 mod media_type;
+mod memory_budget;
 mod polled_states;
 mod retry;
 mod session;
@@ -50,6 +51,7 @@ use mailrook_types::AccountId;
 use answers::AnswerStore;
 pub use blobs::{BlobContent, BlobSource, UploadedBlobs};
 pub use capability::JmapCapability;
+use memory_budget::MemoryBudget;
 use web_push::WebPush;
 pub use web_push::{WebPushCounters, WebPushServices};
 
@@ -76,6 +78,9 @@ pub struct JmapServices {
     pub capabilities: Vec<JmapCapability>,
     /// Limits that are advertised and enforced.
     pub limits: Limits,
+    /// Memory for requests and responses in transit, in bytes. One user gets an eighth, which must
+    /// hold the largest request.
+    pub memory_bytes_max: usize,
     /// Dependencies of push subscriptions; `None` on a node that cannot send requests.
     pub web_push: Option<WebPushServices>,
 }
@@ -95,6 +100,7 @@ struct JmapServer {
     tables: Arc<dyn SharedTables>,
     web_push: Option<Arc<WebPush>>,
     usage: Arc<UserUsage>,
+    memory: Arc<MemoryBudget>,
 }
 
 /// Router state of the JMAP routes.
@@ -118,6 +124,7 @@ pub fn jmap_router(services: JmapServices) -> Router {
         shared_accounts,
         mut capabilities,
         limits,
+        memory_bytes_max,
         web_push,
     } = services;
     let web_push = web_push.map(|services| WebPush::new(services, &mailstore, &tables));
@@ -134,6 +141,7 @@ pub fn jmap_router(services: JmapServices) -> Router {
         tables,
         web_push,
         usage: UserUsage::new(&limits),
+        memory: MemoryBudget::new(memory_bytes_max, limits.max_size_request),
         limits: Arc::new(limits),
     });
     if let Some(web_push) = &server.web_push {

@@ -253,6 +253,7 @@ fn services(cluster: &MemoryCluster, notes: &Arc<Notes>) -> JmapServices {
             methods: Arc::clone(notes) as _,
         }],
         limits,
+        memory_bytes_max: 640_000_000,
         web_push: None,
     }
 }

@@ -4,7 +4,14 @@ use futures::SinkExt;
 use mailrook_auth::BrowserLogin;
 use tokio_tungstenite::{
     WebSocketStream, client_async,
-    tungstenite::{Error, Message, client::IntoClientRequest},
+    tungstenite::{
+        Error, Message,
+        client::IntoClientRequest,
+        protocol::frame::{
+            Frame,
+            coding::{Data, OpCode},
+        },
+    },
 };
 
 use super::*;
@@ -56,6 +63,21 @@ impl Socket {
                 _ => {}
             }
         }
+    }
+
+    /// Sends a fragment that is not the last, and waits until the server has read it.
+    async fn send_fragment(&mut self, kind: Data, bytes: &[u8]) {
+        let frame = Frame::message(bytes.to_vec(), OpCode::Data(kind), false);
+        self.0.send(Message::Frame(frame)).await.unwrap();
+        let data = Bytes::from_static(b"hello");
+        self.0.send(Message::Ping(data.clone())).await.unwrap();
+        let pong = Message::Pong(data);
+        while self.0.next().await.unwrap().unwrap() != pong {}
+    }
+
+    async fn finish_message(&mut self) {
+        let frame = Frame::message(Bytes::new(), OpCode::Data(Data::Continue), true);
+        self.0.send(Message::Frame(frame)).await.unwrap();
     }
 
     /// Checks that the next message is the response to a request that is sent now.
@@ -274,4 +296,93 @@ async fn credentials_that_a_browser_adds_count_only_from_this_site() {
         let opened = Socket::open(connect(&site), "", headers).await;
         assert_eq!(opened.err(), refusal, "{headers:?}");
     }
+}
+
+fn echo_request(text: &str) -> String {
+    let calls = json!([["Core/echo", {"text": text}, "0"]]);
+    let using = ["urn:ietf:params:jmap:core"];
+    json!({"@type": "Request", "using": using, "methodCalls": calls}).to_string()
+}
+
+#[tokio::test]
+async fn unfinished_messages_and_unsent_responses_count_against_the_memory_budget() {
+    let mut site = Site::new().await;
+    site.router = jmap_router(JmapServices {
+        memory_bytes_max: 800_000,
+        ..services(&site.cluster, &site.notes)
+    });
+    // Each needs more than half of the user's share.
+    let large = echo_request(&"x".repeat(70_000));
+    let post = async || {
+        let posted = request("POST /jmap/api", &[LOGIN, JSON], large.clone());
+        site.router.clone().oneshot(posted).await.unwrap()
+    };
+    let mut first = Socket::logged_in(&site).await;
+    first.send_fragment(Data::Text, large.as_bytes()).await;
+    assert_eq!(post().await.status().as_u16(), 503);
+    let mut second = Socket::logged_in(&site).await;
+    let _ = second.0.send(Message::text(large.clone())).await;
+    assert_eq!(second.receive().await, json!({"closed": 1013}));
+
+    first.finish_message().await;
+    assert_eq!(first.receive().await["@type"], "Response");
+    // The pong follows the release of the response.
+    first.send_fragment(Data::Text, b"").await;
+    let unread = post().await;
+    assert_eq!(unread.status().as_u16(), 200);
+    assert_eq!(post().await.status().as_u16(), 503);
+    let body = unread.into_body().collect().await.unwrap().to_bytes();
+    assert!(serde_json::from_slice::<Value>(&body).is_ok());
+    drop(body);
+    assert_eq!(post().await.status().as_u16(), 200);
+}
+
+#[tokio::test]
+async fn fragments_of_every_length_form_are_joined() {
+    let site = Site::new().await;
+    let mut socket = Socket::logged_in(&site).await;
+    let text = "€".repeat(23_000);
+    let message = echo_request(&text);
+    for at in [0, 1, 125, 126, 4_097, 65_535, 65_536] {
+        let (start, end) = message.as_bytes().split_at(at);
+        socket.send_fragment(Data::Text, start).await;
+        socket.send_fragment(Data::Continue, end).await;
+        socket.finish_message().await;
+        assert_eq!(
+            socket.receive().await["methodResponses"][0][1]["text"],
+            text
+        );
+    }
+}
+
+#[tokio::test]
+async fn invalid_and_close_frames_end_the_socket_with_their_status() {
+    let site = Site::new().await;
+    let cases: [(&str, &[u8], u16); 11] = [
+        ("unmasked", b"\x81\x00", 1002),
+        ("reserved bit", b"\xc1\x80\0\0\0\0", 1002),
+        ("reserved opcode", b"\x83\x80\0\0\0\0", 1002),
+        ("lone continuation", b"\x80\x80\0\0\0\0", 1002),
+        ("nested message", b"\x01\x80\0\0\0\0\x81\x80\0\0\0\0", 1002),
+        ("fragmented ping", b"\x09\x80\0\0\0\0", 1002),
+        ("long ping", b"\x89\xfe\0\x7e\0\0\0\0", 1002),
+        ("not UTF-8", b"\x81\x81\0\0\0\0\xff", 1007),
+        ("huge", b"\x81\xff\x7f\0\0\0\0\0\0\0\0\0\0\0", 1009),
+        ("close", b"\x88\x80\0\0\0\0", 1000),
+        ("close with status", b"\x88\x82\0\0\0\0\x0f\xa0", 4000),
+    ];
+    for (name, bytes, status) in cases {
+        let mut socket = Socket::logged_in(&site).await;
+        socket.0.get_mut().write_all(bytes).await.unwrap();
+        assert_eq!(socket.receive().await, json!({"closed": status}), "{name}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn unfinished_message_times_out_although_pings_are_answered() {
+    let site = Site::new().await;
+    let mut socket = Socket::logged_in(&site).await;
+    socket.send_fragment(Data::Text, b"{").await;
+    let closed = timeout(Duration::from_secs(400), socket.receive()).await;
+    assert_eq!(closed.unwrap(), json!({"closed": 1001}));
 }

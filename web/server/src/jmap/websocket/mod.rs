@@ -5,6 +5,7 @@
 //! by themselves, so those credentials are accepted only if the request is not cross-origin (RFC
 //! 6455 §10.2).
 
+mod frames;
 mod socket;
 pub(super) mod ticket;
 

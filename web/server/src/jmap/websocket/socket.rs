@@ -3,28 +3,22 @@
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures::{SinkExt, StreamExt, stream, stream::BoxStream};
+use futures::{StreamExt, stream, stream::BoxStream};
 use mailrook_auth::{RequestUser, StoredLogin};
 use mailrook_jmap::RequestError;
-use mailrook_net::Stream;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::{
-    io::AsyncWriteExt,
     task::JoinSet,
     time::{Instant, sleep_until, timeout},
 };
-use tokio_tungstenite::{
-    WebSocketStream,
-    tungstenite::{
-        Error, Message, Utf8Bytes,
-        protocol::{CloseFrame, Role, WebSocketConfig, frame::coding::CloseCode},
-    },
-};
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 
+use super::frames::{self, Closing, FrameWriter, Incoming, IncomingStream, LOST, MESSAGE_TIMEOUT};
 use crate::{
     jmap::{
         JmapServer, Problem,
+        memory_budget::BodyBuffer,
         state_changes::{self, Consumer, StateChange},
     },
     request_connection::{RequestConnection, UpgradedConnection},
@@ -34,23 +28,17 @@ use crate::{
 /// Interval of pings, within the idle timeouts of common proxies.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Timeout for the next message or pong, and for sending one; the same as for an HTTP request body.
-const MESSAGE_TIMEOUT: Duration = Duration::from_secs(300);
-
 /// Timeout for the closing handshake.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Initial size of the read buffer. Most sockets are idle.
-const READ_BUFFER_BYTES: usize = 4 << 10;
 
 /// Maximum size of a message that enables push: ten times a list of all data types.
 const PUSH_ENABLE_BYTES_MAX: usize = 4 << 10;
 
-/// Status code and reason with which a socket is closed (RFC 6455 §7.4).
-struct Closing(CloseCode, &'static str);
-
 const REVOKED: Closing = Closing(CloseCode::Policy, "the login is no longer valid");
-const LOST: Closing = Closing(CloseCode::Away, "the connection has failed");
+const DRAINED: Closing = Closing(
+    CloseCode::Away,
+    "the server is closing this connection; reconnect",
+);
 
 /// JSON properties common to all WebSocket messages from a client.
 #[derive(Deserialize)]
@@ -70,9 +58,10 @@ struct PushEnable {
 struct JmapSocket {
     server: Arc<JmapServer>,
     user: RequestUser,
-    socket: WebSocketStream<Stream>,
+    incoming: IncomingStream,
+    writer: FrameWriter,
     /// Requests in progress, each of which ends with its response.
-    requests: JoinSet<Message>,
+    requests: JoinSet<Bytes>,
     changes: BoxStream<'static, StateChange>,
 }
 
@@ -83,18 +72,14 @@ pub(super) async fn serve(
     _permit: UsagePermit,
     upgraded: UpgradedConnection,
 ) {
-    let bytes_max = usize::try_from(server.limits.max_size_request).ok();
-    let config = WebSocketConfig::default()
-        .read_buffer_size(READ_BUFFER_BYTES)
-        .max_message_size(bytes_max)
-        .max_frame_size(bytes_max);
-    let (stream, read) = (upgraded.stream, upgraded.read_ahead.to_vec());
-    let socket = WebSocketStream::from_partially_read(stream, read, Role::Server, Some(config));
+    let (read_ahead, memory) = (upgraded.read_ahead.to_vec(), Arc::clone(&server.memory));
+    let (incoming, writer) = frames::split(upgraded.stream, read_ahead, memory, user.account);
     let revoked = Arc::clone(&server.logins).wait_for_revocation(user.clone());
     let mut socket = JmapSocket {
         server,
         user,
-        socket: socket.await,
+        incoming,
+        writer,
         requests: JoinSet::new(),
         changes: stream::pending().boxed(),
     };
@@ -106,21 +91,28 @@ pub(super) async fn serve(
     socket.requests.abort_all();
     // The client may be gone already.
     let _ = timeout(CLOSE_TIMEOUT, socket.close(closing)).await;
+    let _ = timeout(CLOSE_TIMEOUT, socket.writer.shutdown()).await;
 }
 
 impl JmapSocket {
     /// Exchanges messages. When the connection must end, the requests in progress are still answered.
     async fn run(&mut self, connection: RequestConnection) -> Closing {
         let mut ending = pin!(connection.wait_for_end());
-        let mut is_draining = false;
+        let mut draining: Option<Closing> = None;
         let mut heard_at = Instant::now();
         let mut next_ping = heard_at + PING_INTERVAL;
         let requests_max = self.server.limits.max_concurrent_requests as usize;
-        while !is_draining || !self.requests.is_empty() {
+        loop {
+            if let Some(closing) = draining
+                && self.requests.is_empty()
+            {
+                return closing;
+            }
+            let is_draining = draining.is_some();
             let may_read = !is_draining && self.requests.len() < requests_max;
             let result = tokio::select! {
                 () = &mut ending, if !is_draining => {
-                    is_draining = true;
+                    draining = Some(DRAINED);
                     Ok(())
                 }
                 Some(response) = self.requests.join_next() => match response {
@@ -130,17 +122,24 @@ impl JmapSocket {
                 Some(change) = self.changes.next() => {
                     let mut object = change.to_json();
                     object["pushState"] = json!(change.push_state);
-                    self.send(Message::text(object.to_string())).await
+                    self.send(object.to_string().into()).await
                 }
-                message = self.socket.next(), if may_read => {
+                message = self.incoming.next(), if may_read => {
                     heard_at = Instant::now();
-                    self.receive(message).await
+                    match message.unwrap_or(Err(LOST)) {
+                        Ok(message) => self.receive(message).await,
+                        Err(closing) if closing.0 == CloseCode::Again => {
+                            draining = Some(closing);
+                            Ok(())
+                        }
+                        Err(closing) => Err(closing),
+                    }
                 }
                 () = sleep_until(next_ping) => {
                     next_ping = Instant::now() + PING_INTERVAL;
                     match may_read && heard_at.elapsed() > MESSAGE_TIMEOUT {
                         true => Err(Closing(CloseCode::Away, "ping timeout")),
-                        false => self.send(Message::Ping(Bytes::new())).await,
+                        false => self.writer.send(OpCode::Control(Control::Ping), &[]).await,
                     }
                 }
             };
@@ -148,36 +147,23 @@ impl JmapSocket {
                 return closing;
             }
         }
-        Closing(
-            CloseCode::Away,
-            "the server is closing this connection; reconnect",
-        )
     }
 
-    async fn receive(&mut self, message: Option<Result<Message, Error>>) -> Result<(), Closing> {
+    async fn receive(&mut self, message: Incoming) -> Result<(), Closing> {
         match message {
-            Some(Ok(Message::Text(text))) => self.handle(text).await,
-            // Flushing the pong keeps a client that does not read from filling the write buffer.
-            Some(Ok(Message::Ping(_))) => {
-                let flushed = timeout(MESSAGE_TIMEOUT, self.socket.flush()).await;
-                flushed.ok().and_then(Result::ok).ok_or(LOST)
+            Incoming::Text(text) => self.handle(text).await,
+            Incoming::Ping(data) => {
+                self.writer
+                    .send(OpCode::Control(Control::Pong), &data)
+                    .await
             }
-            Some(Ok(Message::Pong(_) | Message::Frame(_))) => Ok(()),
-            Some(Ok(Message::Binary(_))) => Err(Closing(
-                CloseCode::Unsupported,
-                "JMAP messages must be text frames",
-            )),
-            Some(Ok(Message::Close(_))) | None => Err(Closing(CloseCode::Normal, "")),
-            Some(Err(Error::Capacity(_))) => Err(Closing(
-                CloseCode::Size,
-                "the message exceeds maxSizeRequest",
-            )),
-            Some(Err(_)) => Err(Closing(CloseCode::Protocol, "invalid frame")),
+            Incoming::Pong => Ok(()),
+            Incoming::Close(code) => Err(Closing(code, "")),
         }
     }
 
-    async fn handle(&mut self, text: Utf8Bytes) -> Result<(), Closing> {
-        let Envelope { kind, id } = match serde_json::from_str(&text) {
+    async fn handle(&mut self, text: BodyBuffer) -> Result<(), Closing> {
+        let Envelope { kind, id } = match serde_json::from_slice(text.as_ref()) {
             Ok(envelope) => envelope,
             Err(error) => return self.refuse(None, parse_error(&error)).await,
         };
@@ -185,12 +171,13 @@ impl JmapSocket {
             Some("Request") => {
                 let (server, user) = (Arc::clone(&self.server), self.user.clone());
                 self.requests.spawn(async move {
-                    let response = run_request(server, &user, text.into()).await;
-                    response_message(id, response)
+                    let response = run_request(Arc::clone(&server), &user, text).await;
+                    let message = response_message(id, response);
+                    server.memory.response(user.account, message.into_bytes())
                 });
             }
-            Some("WebSocketPushEnable") if text.len() <= PUSH_ENABLE_BYTES_MAX => {
-                return match serde_json::from_str(&text) {
+            Some("WebSocketPushEnable") if text.as_ref().len() <= PUSH_ENABLE_BYTES_MAX => {
+                return match serde_json::from_slice(text.as_ref()) {
                     Ok(enable) => self.enable_push(enable).await,
                     Err(error) => self.refuse(id, parse_error(&error)).await,
                 };
@@ -219,21 +206,19 @@ impl JmapSocket {
     }
 
     async fn refuse(&mut self, id: Option<String>, error: RequestError) -> Result<(), Closing> {
-        self.send(response_message(id, Err(error.into()))).await
+        self.send(response_message(id, Err(error.into())).into())
+            .await
     }
 
-    async fn send(&mut self, message: Message) -> Result<(), Closing> {
-        let sent = timeout(MESSAGE_TIMEOUT, self.socket.send(message)).await;
-        sent.ok().and_then(Result::ok).ok_or(LOST)
+    async fn send(&mut self, text: Bytes) -> Result<(), Closing> {
+        self.writer.send(OpCode::Data(Data::Text), &text).await
     }
 
     /// Closes the socket. Unread input would reset the connection, and discard the last responses.
-    async fn close(&mut self, Closing(code, reason): Closing) {
-        let reason = reason.into();
-        // After the client's own close frame, this only sends the reply.
-        let _ = self.socket.close(Some(CloseFrame { code, reason })).await;
-        while let Some(Ok(_)) = self.socket.next().await {}
-        let _ = self.socket.get_mut().shutdown().await;
+    async fn close(&mut self, closing: Closing) {
+        if self.writer.send_close(closing).await.is_ok() {
+            while self.incoming.next().await.is_some() {}
+        }
     }
 }
 
@@ -241,7 +226,7 @@ impl JmapSocket {
 async fn run_request(
     server: Arc<JmapServer>,
     user: &RequestUser,
-    body: Bytes,
+    body: BodyBuffer,
 ) -> Result<Vec<u8>, Problem> {
     let permit = server.usage.begin(user.account, RequestKind::Api)?;
     let login = StoredLogin::of(user);
@@ -261,19 +246,19 @@ fn parse_error(error: &serde_json::Error) -> RequestError {
 
 /// Builds a `Response` from the JSON of a JMAP response, or a `RequestError` (RFC 8887 §4.3.3,
 /// §4.3.4).
-fn response_message(id: Option<String>, response: Result<Vec<u8>, Problem>) -> Message {
+fn response_message(id: Option<String>, response: Result<Vec<u8>, Problem>) -> String {
     match response {
         Ok(object) => {
             let id = id
                 .map(|id| format!("\"requestId\":{},", json!(id)))
                 .unwrap_or_default();
             let members = String::from_utf8_lossy(object.get(1..).unwrap_or_default());
-            Message::text(format!("{{\"@type\":\"Response\",{id}{members}"))
+            format!("{{\"@type\":\"Response\",{id}{members}")
         }
         Err(Problem { mut body, .. }) => {
             body["@type"] = json!("RequestError");
             body["requestId"] = json!(id);
-            Message::text(body.to_string())
+            body.to_string()
         }
     }
 }
