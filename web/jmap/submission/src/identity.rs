@@ -2,7 +2,8 @@
 //!
 //! User changes are stored as an account annotation (RFC 5464), so that they are moved, backed up
 //! and counted with the mail. An identity that the user has not changed is not stored. Neither is
-//! an unchanged name, which follows the account's display name.
+//! an unchanged name, which follows the account's display name. The name and signature of a
+//! [`Team`] are stored with the team, and override the member's.
 
 use std::collections::BTreeMap;
 
@@ -13,15 +14,19 @@ use mailrook_jmap::{
 };
 use mailrook_jmap_mail::store_error;
 use mailrook_store_api::{
-    IDENTITIES_ANNOTATION, MailstoreCalls,
+    IDENTITIES_ANNOTATION, MailstoreCalls, StoreError,
     meta::LEVEL_ACCESS,
-    shard::{AnnotationUpdate, SERVER_MAILBOX_ID, account_operation},
+    shard::{AnnotationUpdate, CommandRefusal, SERVER_MAILBOX_ID, account_operation},
 };
 use mailrook_types::{AccountId, Address};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::{SubmissionMethods, default_name::DefaultName};
+use crate::{
+    SubmissionMethods,
+    default_name::DefaultName,
+    team::{Team, TeamProfile},
+};
 
 /// Maximum number of identities per account.
 const IDENTITIES_MAX: usize = 100;
@@ -83,6 +88,27 @@ impl Identity {
         })
     }
 
+    /// Returns the properties that the members of a team share.
+    fn to_profile(&self, team: &Team) -> TeamProfile {
+        TeamProfile {
+            name: (self.name != team.display_name).then(|| self.name.clone()),
+            text_signature: self.text_signature.clone(),
+            html_signature: self.html_signature.clone(),
+        }
+    }
+
+    /// Applies a team's profile. Until there is one, members keep what they have set themselves.
+    fn apply_team(&mut self, team: &Team) {
+        if let Some(profile) = &team.profile {
+            self.name
+                .clone_from(profile.name.as_ref().unwrap_or(&team.display_name));
+            self.text_signature.clone_from(&profile.text_signature);
+            self.html_signature.clone_from(&profile.html_signature);
+        } else if self.name.is_empty() {
+            self.name.clone_from(&team.display_name);
+        }
+    }
+
     fn to_object(&self, id: &Id, may_delete: bool) -> Value {
         let mut object = json!(self);
         object["id"] = json!(id);
@@ -93,11 +119,14 @@ impl Identity {
 
 /// Identities of a user.
 pub(crate) struct Identities {
-    /// All identities, by id.
+    /// All identities by id, without the profiles of teams.
     pub(crate) all: BTreeMap<Id, Identity>,
     /// Addresses that the user may send from.
     senders: Vec<Address>,
     default_name: DefaultName,
+    teams: Vec<Team>,
+    /// Index into `teams` for the default identity of each team address.
+    team_by_id: BTreeMap<Id, usize>,
 }
 
 impl Identities {
@@ -106,6 +135,23 @@ impl Identities {
         let digest = blake3::hash(address.to_lowercase().to_string().as_bytes());
         let text = format!("I{}", &digest.to_hex()[..16]);
         Id::parse(&text).expect("hexadecimal digits form a valid id")
+    }
+
+    fn add_team(&mut self, team: Team) {
+        for address in &team.addresses {
+            self.team_by_id
+                .insert(Identities::id_of(address), self.teams.len());
+        }
+        self.teams.push(team);
+    }
+
+    /// Returns an identity as clients see it.
+    fn effective(&self, id: &Id) -> Option<Identity> {
+        let mut identity = self.all.get(id)?.clone();
+        if let Some(&index) = self.team_by_id.get(id) {
+            identity.apply_team(&self.teams[index]);
+        }
+        Some(identity)
     }
 
     fn is_given(&self, id: &Id) -> bool {
@@ -123,11 +169,13 @@ impl Identities {
     /// one by default, so it must not be another user's address.
     fn to_objects(&self) -> Vec<(Id, Value)> {
         let own = self.senders.first().map(Identities::id_of);
-        let mut all: Vec<_> = self.all.iter().collect();
-        all.sort_by_key(|(id, _)| Some(*id) != own.as_ref());
-        all.into_iter()
-            .map(|(id, identity)| (id.clone(), identity.to_object(id, !self.is_given(id))))
-            .collect()
+        let mut ids: Vec<&Id> = self.all.keys().collect();
+        ids.sort_by_key(|id| Some(*id) != own.as_ref());
+        let objects = ids.into_iter().filter_map(|id| {
+            let object = self.effective(id)?.to_object(id, !self.is_given(id));
+            Some((id.clone(), object))
+        });
+        objects.collect()
     }
 
     /// Returns the identities that the user has added or changed, as they are stored. Below the
@@ -179,8 +227,35 @@ impl Identities {
         Ok((id, created))
     }
 
-    fn update(&mut self, id: &Id, patch: Map<String, Value>) -> Result<(), SetError> {
-        let identity = self.all.get(id).ok_or(SetErrorType::NotFound)?;
+    /// Applies a patch. A change to a team's profile is written at once.
+    async fn update(
+        &mut self,
+        methods: &SubmissionMethods,
+        id: &Id,
+        patch: Map<String, Value>,
+    ) -> Result<(), SetError> {
+        let identity = self.effective(id).ok_or(SetErrorType::NotFound)?;
+        let patched = self.patched(id, &identity, patch)?;
+        let own = self.all.get_mut(id).ok_or(SetErrorType::NotFound)?;
+        let Some(&index) = self.team_by_id.get(id) else {
+            *own = patched;
+            return Ok(());
+        };
+        let team = &mut self.teams[index];
+        let profile = patched.to_profile(team);
+        if profile != identity.to_profile(team) {
+            methods.write_team(team, profile).await?;
+        }
+        (own.reply_to, own.bcc) = (patched.reply_to, patched.bcc);
+        Ok(())
+    }
+
+    fn patched(
+        &self,
+        id: &Id,
+        identity: &Identity,
+        patch: Map<String, Value>,
+    ) -> Result<Identity, SetError> {
         let before = identity.to_object(id, !self.is_given(id));
         let Value::Object(mut object) = before.clone() else {
             return Err(SetErrorType::NotFound.into());
@@ -198,8 +273,7 @@ impl Identities {
                 "these properties are immutable",
             ));
         }
-        self.all.insert(id.clone(), Identity::parse(object)?);
-        Ok(())
+        Identity::parse(object)
     }
 
     fn destroy(&mut self, id: &Id) -> Result<(), SetError> {
@@ -235,6 +309,8 @@ impl SubmissionMethods {
             all: stored.unwrap_or_default(),
             senders: senders.to_vec(),
             default_name,
+            teams: Vec::new(),
+            team_by_id: BTreeMap::new(),
         };
         for sender in senders {
             let given = identities.all.entry(Identities::id_of(sender));
@@ -257,22 +333,31 @@ impl SubmissionMethods {
         let has_level = self.mailstore.has_feature_level(LEVEL_ACCESS).await;
         let customized = identities.customized(has_level.map_err(store_error)?);
         let value = serde_json::to_vec(&customized).unwrap_or_default();
-        let update = AnnotationUpdate {
-            entry: IDENTITIES_ANNOTATION.to_owned(),
-            value: Some(value),
-        };
-        let annotate = account_operation::annotate(SERVER_MAILBOX_ID, vec![update]);
-        let written = async {
-            let mut sequence = self.mailstore.open_operation_sequence().await?;
-            self.mailstore
-                .write_account(&mut sequence, account, annotate)
-                .await
-        };
-        match written.await {
-            Ok(Ok(_)) => Ok(()),
+        match self.annotate(account, IDENTITIES_ANNOTATION, value).await {
+            Ok(Ok(())) => Ok(()),
             Ok(Err(refusal)) => Err(MethodError::new(MethodErrorType::RequestTooLarge, refusal)),
             Err(error) => Err(store_error(error)),
         }
+    }
+
+    /// Sets an annotation of an account.
+    pub(crate) async fn annotate(
+        &self,
+        account: AccountId,
+        entry: &str,
+        value: Vec<u8>,
+    ) -> Result<Result<(), CommandRefusal>, StoreError> {
+        let update = AnnotationUpdate {
+            entry: entry.to_owned(),
+            value: Some(value),
+        };
+        let annotate = account_operation::annotate(SERVER_MAILBOX_ID, vec![update]);
+        let mut sequence = self.mailstore.open_operation_sequence().await?;
+        let written = self
+            .mailstore
+            .write_account(&mut sequence, account, annotate)
+            .await?;
+        Ok(written.map(drop))
     }
 
     pub(crate) async fn get_identities(
@@ -308,7 +393,11 @@ impl SubmissionMethods {
         let user = self.sender(account).await?;
         let name = DefaultName::read(&*self.directory, &user).await;
         let identities = self.identities(account, &user.senders, name.map_err(store_error)?);
-        Ok((account, identities.await?))
+        let mut identities = identities.await?;
+        for team in self.teams_of(&user).await.map_err(store_error)? {
+            identities.add_team(team);
+        }
+        Ok((account, identities))
     }
 
     pub(crate) async fn set_identities(
@@ -321,6 +410,7 @@ impl SubmissionMethods {
         let (account, mut identities) = self.identities_of(context, &set.account_id).await?;
         let old_state = digest_state(&identities.to_objects());
         set.check_state(&old_state)?;
+        let before = identities.all.clone();
         let mut response = SetResponse::new(set.account_id, Some(old_state), String::new());
         for (creation, object) in set.create {
             match identities.create(context.creation_key(&creation), object) {
@@ -336,7 +426,7 @@ impl SubmissionMethods {
         for (reference, patch) in set.update {
             let id = context.resolve(&reference);
             let updated = match &id {
-                Some(id) => identities.update(id, patch),
+                Some(id) => identities.update(self, id, patch).await,
                 None => Err(SetErrorType::NotFound.into()),
             };
             match (updated, id) {
@@ -360,7 +450,7 @@ impl SubmissionMethods {
             }
         }
         response.new_state = digest_state(&identities.to_objects());
-        if response.old_state.as_ref() != Some(&response.new_state) {
+        if identities.all != before {
             self.write_identities(account, &identities).await?;
         }
         Ok(Invocation::reply("Identity/set", &response))

@@ -17,6 +17,7 @@ mod pending_undo;
 mod quota;
 mod server_set;
 mod submission;
+mod team;
 
 #[cfg(test)]
 mod tests;

@@ -23,6 +23,7 @@ mod concurrent_attempts;
 mod names;
 mod send_as;
 mod taking_back;
+mod teams;
 
 /// Answers calls with their arguments.
 struct EchoedEmails;

@@ -1,0 +1,122 @@
+//! The shared name and signature of a team mailbox.
+
+use mailrook_store_api::{
+    delegation::{SendAs, Share, grant_key},
+    display_name::DisplayName,
+    meta::{PolicyKind, PolicySubject},
+    policies,
+};
+use mailrook_types::Rights;
+
+use super::*;
+
+const TEAM: &str = "info@a.test";
+
+async fn add_account(rig: &Rig, name: &str) -> AccountId {
+    let add = meta_command::add_account(NewAccount {
+        address: address(name),
+        credential: None,
+        quota_storage_bytes: None,
+        quota_messages: None,
+    });
+    let record = rig.cluster.write(add).await.unwrap().unwrap();
+    rig.cluster.create_account(&record).unwrap();
+    record.id
+}
+
+async fn disable_team_account(rig: &Rig) {
+    let disable = meta_command::any(MetaCommand::SetEnabled {
+        address: address(TEAM),
+        enabled: false,
+    });
+    rig.cluster.write(disable).await.unwrap().unwrap();
+}
+
+/// Names the team, and lets the rig's user access it and send from it.
+async fn join(rig: &Rig, team: AccountId, name: &str, rights: Rights) {
+    let [owner, member] = [team, rig.account].map(PolicySubject::Account);
+    let key = |kind| grant_key(kind, &owner, &member);
+    let changes = vec![
+        DisplayName::change(team, DisplayName::sanitize(name).as_ref()),
+        policies::put(key(PolicyKind::SEND_AS), &SendAs {}),
+        policies::put(key(PolicyKind::ACCOUNT_SHARE), &Share::Account(rights)),
+    ];
+    policies::change(&rig.cluster, changes)
+        .await
+        .unwrap()
+        .unwrap();
+}
+
+async fn team_identity(rig: &Rig) -> Value {
+    let all = rig.get("Identity/get").await;
+    all.into_iter().find(|one| one["email"] == TEAM).unwrap()
+}
+
+async fn name_and_signature(rig: &Rig) -> [String; 2] {
+    let identity = team_identity(rig).await;
+    ["name", "textSignature"].map(|key| identity[key].as_str().unwrap().to_owned())
+}
+
+/// Updates the team's identity, and returns the error type, or `null`.
+async fn update(rig: &Rig, patch: Value) -> Value {
+    let identity = team_identity(rig).await;
+    let id = identity["id"].as_str().unwrap();
+    let answer = rig
+        .call("Identity/set", json!({"update": {id: patch}}))
+        .await;
+    assert_eq!(answer[0][0], "Identity/set", "{answer}");
+    answer[0][1]["notUpdated"][id]["type"].clone()
+}
+
+#[tokio::test]
+async fn members_share_the_name_and_signature_of_a_team() {
+    let mut rig = Rig::new().await;
+    let (first, team) = (rig.account, add_account(&rig, TEAM).await);
+    disable_team_account(&rig).await;
+    join(&rig, team, "Info", Rights::ALL).await;
+    assert_eq!(name_and_signature(&rig).await, ["Info", ""]);
+    let patch = json!({"textSignature": "Bye", "bcc": [{"email": "u@a.test"}]});
+    update(&rig, patch).await;
+
+    rig.account = add_account(&rig, "v@a.test").await;
+    join(&rig, team, "Support", Rights::ALL).await;
+    assert_eq!(name_and_signature(&rig).await, ["Support", "Bye"]);
+    assert!(team_identity(&rig).await["bcc"].is_null());
+    update(&rig, json!({"name": "Help desk"})).await;
+    let huge = json!({"textSignature": "x".repeat(200_000)});
+    assert_eq!(update(&rig, huge).await, "tooLarge");
+
+    rig.account = first;
+    assert_eq!(name_and_signature(&rig).await, ["Help desk", "Bye"]);
+    assert!(team_identity(&rig).await["bcc"].is_array());
+}
+
+#[tokio::test]
+async fn identity_stays_personal_for_enabled_accounts_readers_and_old_clusters() {
+    for (is_disabled, rights, level) in [
+        (false, Rights::ALL, 14),
+        (true, Rights::READ, 14),
+        (true, Rights::ALL, 13),
+    ] {
+        let mut rig = Rig::new().await;
+        let (first, team) = (rig.account, add_account(&rig, TEAM).await);
+        if is_disabled {
+            disable_team_account(&rig).await;
+        }
+        join(&rig, team, "Info", rights).await;
+        rig.cluster.set_level(level);
+        update(&rig, json!({"name": "Uma", "textSignature": "Mine"})).await;
+
+        rig.cluster.set_level(14);
+        disable_team_account(&rig).await;
+        join(&rig, team, "Info", Rights::ALL).await;
+        assert_eq!(name_and_signature(&rig).await, ["Uma", "Mine"]);
+        rig.account = add_account(&rig, "v@a.test").await;
+        join(&rig, team, "Info", Rights::ALL).await;
+        assert_eq!(name_and_signature(&rig).await, ["Info", ""]);
+
+        update(&rig, json!({"textSignature": "Ours"})).await;
+        rig.account = first;
+        assert_eq!(name_and_signature(&rig).await, ["Info", "Ours"]);
+    }
+}
