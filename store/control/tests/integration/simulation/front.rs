@@ -6,7 +6,8 @@ use mailrook_cluster::ConsensusGroup;
 use mailrook_mailbox::{MailboxRef, shard_query};
 use mailrook_meta::{MetaCommand, MetaReply, NewAccount, NodeDescription};
 use mailrook_store_api::{
-    AccountDirectory, AppendRequest, Mailstore, OperationTracker, PreparedMessage, StoreError,
+    AccountDirectory, AppendRequest, Mailstore, OperationTracker, PreparedMessage, SharedBarrier,
+    StoreError,
 };
 use mailrook_store_client::{StoreClient, StoreClientDependencies, StoreClientOptions};
 use mailrook_types::{
@@ -149,6 +150,26 @@ impl Load {
         }
     }
 
+    /// Executes commands that have arrived together, and so share a read barrier or a commit.
+    pub async fn run_pipeline(mut self) {
+        let Some(account) = self.chance.pick(&self.accounts).copied() else {
+            return;
+        };
+        let arrived = Some(self.ledger.lock().moment());
+        let commands = SharedBarrier::scope(async move {
+            let mut inboxes = BTreeMap::new();
+            for _ in 0..4 {
+                // The ledger records the outcome.
+                let _ = match self.chance.percent(self.append_percent) {
+                    true => self.append(&mut None, account).await,
+                    false => self.read_since(&mut inboxes, account, arrived).await,
+                };
+                tokio::time::sleep(Duration::from_millis(self.chance.range(0, 500))).await;
+            }
+        });
+        let _elapsed = tokio::time::timeout(DEADLINE, commands).await;
+    }
+
     /// Appends a message, and records it in the ledger.
     pub async fn append(
         &self,
@@ -193,6 +214,16 @@ impl Load {
         inboxes: &mut BTreeMap<AccountId, MailboxId>,
         account: AccountId,
     ) -> Result<(), StoreError> {
+        self.read_since(inboxes, account, None).await
+    }
+
+    /// Like [`Load::read`], for a command that may have arrived at an earlier moment.
+    async fn read_since(
+        &self,
+        inboxes: &mut BTreeMap<AccountId, MailboxId>,
+        account: AccountId,
+        arrived: Option<u64>,
+    ) -> Result<(), StoreError> {
         let mailstore: &dyn Mailstore = &self.client;
         let inbox = match inboxes.get(&account) {
             Some(inbox) => *inbox,
@@ -205,7 +236,7 @@ impl Load {
                 inbox.status.id
             }
         };
-        let begun = self.ledger.lock().moment();
+        let begun = arrived.unwrap_or_else(|| self.ledger.lock().moment());
         let all = UidSet::from_range(Uid::MIN..=Uid::MAX);
         // One page holds all messages of a simulation.
         let call = shard_query::index(account, inbox, all, u32::MAX);

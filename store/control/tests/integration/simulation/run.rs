@@ -51,6 +51,9 @@ const MADE_MAX_PER_NODE_MS: u64 = 5_000;
 /// Duration of the faults.
 const FAULTS_MS: u64 = 30_000;
 
+/// Interval between pipelined commands on the nodes during the faults.
+const PIPELINES_EVERY_MS: u64 = 2000;
+
 /// Maximum time for the recovery afterwards: elections, steps of the controller, snapshots.
 const RECOVERED_MAX_MS: u64 = 90_000;
 
@@ -155,7 +158,7 @@ impl Run {
         let accounts = self.make()?;
         let stop = Arc::new(AtomicBool::new(false));
         self.load(&accounts, &stop);
-        self.go_wrong();
+        self.go_wrong(&accounts);
         let recovered = self.recover(&accounts, &stop);
         Ok(self.into_evidence(recovered))
     }
@@ -284,7 +287,23 @@ impl Run {
         }
     }
 
-    fn go_wrong(&mut self) {
+    /// Starts pipelined commands on each running node, because only nodes with replicas share barriers.
+    fn start_pipelines(&self, accounts: &[AccountId], chance: &mut Chance) {
+        for member in self.world.members.values() {
+            let client = member.client.lock().clone();
+            if let (Some(host), Some(client)) = (&member.host, client) {
+                let load = Load {
+                    client,
+                    chance: Chance::of(chance.next(), 0),
+                    append_percent: 20,
+                    ..self.reader(accounts)
+                };
+                host.spawn(load.run_pipeline());
+            }
+        }
+    }
+
+    fn go_wrong(&mut self, accounts: &[AccountId]) {
         let mut faults = Faults {
             chance: Chance::of(self.scenario.seed, 3),
             next_ms: self.world.shared.now_ms() + 500,
@@ -292,7 +311,12 @@ impl Run {
             operator: front::client(&self.world.shared, &self.world.ids()),
             draining: None,
         };
+        let (mut chance, mut pipelines_at_ms) = (Chance::of(self.scenario.seed, 199), 0);
         self.until(FAULTS_MS, |run| {
+            if run.world.shared.now_ms() >= pipelines_at_ms {
+                pipelines_at_ms = run.world.shared.now_ms() + PIPELINES_EVERY_MS;
+                run.start_pipelines(accounts, &mut chance);
+            }
             faults.step(&mut run.world);
             false
         });
