@@ -211,10 +211,10 @@ impl ObjectSink {
     fn missing_copies(&mut self, id: ObjectId, wanted: usize) -> Result<usize, BackupError> {
         let mut missing = wanted;
         let copies = self.writer.known.read().lasting_copies(id)?;
-        for (pack, len) in copies.into_iter().take(wanted) {
+        for (pack, place) in copies.into_iter().take(wanted) {
             missing -= 1;
             if !self.own.contains(&pack.id) {
-                self.reused.entry(pack.id).or_insert((pack, 0)).1 += u64::from(len);
+                self.reused.entry(pack.id).or_insert((pack, 0)).1 += place.end - place.start;
             }
         }
         if missing > 0 && self.unstored.contains(&id) {

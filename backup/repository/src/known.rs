@@ -4,6 +4,7 @@
 use std::{
     collections::{HashMap, HashSet},
     io,
+    ops::Range,
 };
 
 use crate::{
@@ -28,7 +29,7 @@ pub(crate) struct KnownObjects {
     packs: Vec<Option<KnownPack>>,
     /// Ids of `packs`.
     ids: HashSet<PackId>,
-    /// Id, pack number and length of each stored copy of an object.
+    /// Id, pack number and range of each stored copy of an object.
     objects: ObjectTable,
 }
 
@@ -79,9 +80,7 @@ impl KnownObjects {
             is_damaged: false,
             lasting: true,
         }));
-        let entries = index
-            .objects()
-            .map(|(id, place)| encode(id, number, (place.end - place.start) as u32));
+        let entries = index.objects().map(|(id, place)| encode(id, number, place));
         self.objects
             .insert(entries.collect())
             .map_err(scratch_error)
@@ -136,38 +135,41 @@ impl KnownObjects {
         self.ids.contains(&id)
     }
 
-    /// Intact, reusable packs that contain the object, each with the object's length.
+    /// Intact, reusable packs that contain the object, each with the object's range.
     pub(crate) fn lasting_copies(
         &self,
         id: ObjectId,
-    ) -> Result<Vec<(KnownPack, u32)>, BackupError> {
+    ) -> Result<Vec<(KnownPack, Range<u64>)>, BackupError> {
         let mut copies = self.copies(id)?;
         copies.retain(|(pack, _)| pack.lasting && !pack.is_damaged);
         Ok(copies)
     }
 
-    /// Packs that contain the object, each with the object's length; the one added last comes first.
-    pub(crate) fn copies(&self, id: ObjectId) -> Result<Vec<(KnownPack, u32)>, BackupError> {
+    /// Packs that contain the object, each with the object's range; the one added last comes first.
+    pub(crate) fn copies(&self, id: ObjectId) -> Result<Vec<(KnownPack, Range<u64>)>, BackupError> {
         let entries = self.objects.find(&id.0).map_err(scratch_error)?;
         let copies = entries.into_iter().rev().filter_map(|entry| {
-            let (number, len) = decode(entry);
-            Some((self.packs[number as usize]?, len))
+            let (number, place) = decode(entry);
+            Some((self.packs[number as usize]?, place))
         });
         Ok(copies.collect())
     }
 }
 
-fn encode(id: ObjectId, pack: u32, len: u32) -> Entry {
+fn encode(id: ObjectId, pack: u32, place: Range<u64>) -> Entry {
+    // An object begins before `PACK_BYTES`, and a pack index stores its length in 32 bits.
+    let fields = [pack, place.start as u32, (place.end - place.start) as u32];
     let mut entry = Entry::default();
     entry[..ID_BYTES].copy_from_slice(&id.0);
-    entry[ID_BYTES..].copy_from_slice([pack.to_be_bytes(), len.to_be_bytes()].as_flattened());
+    entry[ID_BYTES..].copy_from_slice(fields.map(u32::to_be_bytes).as_flattened());
     entry
 }
 
-/// Returns the pack number and the length.
-fn decode(entry: Entry) -> (u32, u32) {
+/// Returns the pack number and the range.
+fn decode(entry: Entry) -> (u32, Range<u64>) {
     let (fields, _) = entry[ID_BYTES..].as_chunks::<4>();
-    (u32::from_be_bytes(fields[0]), u32::from_be_bytes(fields[1]))
+    let [pack, begin, len] = [fields[0], fields[1], fields[2]].map(u32::from_be_bytes);
+    (pack, u64::from(begin)..u64::from(begin) + u64::from(len))
 }
 
 fn scratch_error(error: io::Error) -> BackupError {
@@ -229,6 +231,22 @@ mod tests {
         SYNTHETIC.back_up(&writer);
         SYNTHETIC.prune(&writer);
         SYNTHETIC.verify(&writer);
+    }
+
+    #[test]
+    fn restore_of_many_packs_reloads_no_index() {
+        let synthetic = Synthetic {
+            packs: 260,
+            objects_per_pack: 2,
+        };
+        let site = Site::new();
+        let writer = site.create();
+        synthetic.fill(&writer).unwrap();
+        synthetic.back_up(&writer);
+        let reader = site.reader();
+        synthetic.restore(&reader);
+        std::fs::remove_dir_all(site.folder().join("indexes")).unwrap();
+        synthetic.restore(&reader);
     }
 
     #[test]

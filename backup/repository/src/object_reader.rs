@@ -21,8 +21,9 @@ use crate::{
 const GAP_BYTES_MAX: u64 = 256 * 1024;
 /// Number of concurrent read requests to the backup storage.
 const REQUESTS: usize = 8;
-/// Maximum number of packs whose keys and indexes are cached, about 50 MB.
-const OPEN_PACKS_MAX: usize = 256;
+/// Maximum number of packs whose keys are cached: 40 MB for 2 TB. A cluster restore reads the packs
+/// of a shard in random order.
+const OPEN_PACKS_MAX: usize = 65_536;
 
 /// Reads objects by id.
 pub(crate) struct ObjectReader {
@@ -38,8 +39,6 @@ struct OpenPack {
     header_len: u64,
     plain_len: u64,
     key: PayloadKey,
-    /// Object locations, sorted by id.
-    objects: Vec<(ObjectId, Range<u64>)>,
 }
 
 /// An object's location in a decrypted pack, and its position in the result.
@@ -147,12 +146,10 @@ impl ObjectReader {
         let mut copies = self.known.read().copies(id)?;
         copies.sort_by_key(|(pack, _)| pack.is_damaged);
         let mut failure: Option<BackupError> = None;
-        for (pack, _) in copies {
-            let result = self.open_pack(pack.id).and_then(|open| {
-                let found = open.objects.binary_search_by_key(&id, |(id, _)| *id);
-                let found = found.map_err(|_| self.damaged(id))?;
-                attempt(pack.id, open.objects[found].1.clone())
-            });
+        for (pack, place) in copies {
+            let result = self
+                .open_pack(pack.id)
+                .and_then(|_| attempt(pack.id, place));
             match result {
                 Ok(found) => return Ok(found),
                 // Do not report an object as lost while one of its copies is merely unreachable.
@@ -175,13 +172,10 @@ impl ObjectReader {
                 self.repository
                     .undecryptable(&pack.file(), &self.identity, error)
             })?;
-        let mut objects: Vec<_> = index.objects().collect();
-        objects.sort_unstable_by_key(|(id, _)| *id);
         let open = Arc::new(OpenPack {
             header_len: header_len as u64,
             plain_len: index.plain_len,
             key,
-            objects,
         });
         let mut packs = self.packs.lock();
         if packs.len() >= OPEN_PACKS_MAX {

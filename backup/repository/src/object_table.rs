@@ -10,7 +10,7 @@ use crate::{
     sorted_file::{Entry, ID_BYTES, SortedFile, find_sorted},
 };
 
-/// Number of entries in memory at which they are written to a file: 6 MB. Small in this crate's
+/// Number of entries in memory at which they are written to a file: 7 MB. Small in this crate's
 /// unit tests, so that they use files.
 pub(crate) const MEMORY_ENTRIES_MAX: usize = if cfg!(test) { 256 } else { 250_000 };
 /// An insertion merges a file with all newer ones once they are this many times its size. Loading
@@ -135,11 +135,11 @@ mod tests {
             let mut table = ObjectTable::default();
             let mut model: BTreeMap<_, BTreeSet<Entry>> = BTreeMap::new();
             for _ in 0..60 {
-                let mut entries = vec![[0; 24]; numbers.below(300) as usize];
+                let mut entries = vec![[0; 28]; numbers.below(300) as usize];
                 for entry in &mut entries {
                     let id = random_id(&mut numbers);
                     entry[..ID_BYTES].copy_from_slice(&id);
-                    entry[ID_BYTES..].copy_from_slice(&numbers.below(1000).to_be_bytes());
+                    entry[ID_BYTES..][..8].copy_from_slice(&numbers.below(1000).to_be_bytes());
                     model.entry(id).or_default().insert(*entry);
                 }
                 model.entry(random_id(&mut numbers)).or_default();

@@ -16,7 +16,7 @@ use std::{
 use crate::scratch::ScratchSpace;
 
 /// An object id, followed by its value.
-pub(crate) type Entry = [u8; 24];
+pub(crate) type Entry = [u8; 28];
 /// Length of the id in an [`Entry`].
 pub(crate) const ID_BYTES: usize = 16;
 
@@ -25,8 +25,8 @@ const PAGE_BYTES: usize = 1024;
 const CHECKSUM_BYTES: usize = 4;
 const HEADER_BYTES: usize = CHECKSUM_BYTES + 1;
 const PAGE_ENTRIES_MAX: usize = (PAGE_BYTES - HEADER_BYTES) / size_of::<Entry>();
-/// Mean number of entries in a page. About one page in twenty is then full.
-const PAGE_ENTRIES_MEAN: u64 = 32;
+/// Mean number of entries in a page. About one page in ten is then full.
+const PAGE_ENTRIES_MEAN: u64 = 28;
 const WRITE_BUFFER_BYTES: usize = 64 * 1024;
 
 /// File of sorted entries. Dropping it frees its disk space.
@@ -160,9 +160,9 @@ mod tests {
 
     #[test]
     fn flipped_bit_fails_the_lookup() {
-        let mut entry = Some([7; 24]);
+        let mut entry = Some([7; 28]);
         let sorted = SortedFile::write(&ScratchSpace::default(), 1, || Ok(entry.take())).unwrap();
-        let intact = encode_page(0, &[[7; 24]]);
+        let intact = encode_page(0, &[[7; 28]]);
         let find_in = |page: &[u8]| {
             sorted.file.write_all_at(page, 0).unwrap();
             sorted.find(&[7; ID_BYTES], &mut Vec::new())

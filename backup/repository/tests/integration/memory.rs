@@ -1,7 +1,7 @@
 //! Peak resident memory of each operation, with 1 and 10 million objects:
 //!
 //! ```text
-//! ./mailrook-dev test backup/repository peak_memory --ignored --nocapture
+//! cargo test --profile long -p mailrook-backup --test integration peak_memory -- --ignored --nocapture
 //! ```
 //!
 //! Each operation runs in its own process. The packs are tiny, so their buffers hide no growth.

@@ -11,7 +11,7 @@ use mailrook_kv::KeySpace;
 use super::DAY_MS;
 
 /// Number of objects that a restore reads from each pack.
-const SAMPLE: u64 = 50;
+const SAMPLE: usize = 50;
 
 /// Size of a synthetic repository.
 pub struct Synthetic {
@@ -76,10 +76,8 @@ impl Synthetic {
         let group = reader.group(&snapshot.id, 1).unwrap();
         let mut packs = 0;
         let mut visit = |key: &[u8], _: &[u8]| {
-            let first = self
-                .objects(u64::from_be_bytes(key.try_into().unwrap()))
-                .start;
-            let keys: Vec<[u8; 8]> = (first..first + SAMPLE).map(u64::to_be_bytes).collect();
+            let objects = self.objects(u64::from_be_bytes(key.try_into().unwrap()));
+            let keys: Vec<[u8; 8]> = objects.take(SAMPLE).map(u64::to_be_bytes).collect();
             let keys: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
             let expected: Vec<u8> = keys.iter().map(|key| key[7]).collect();
             assert_eq!(group.large_values(&keys).unwrap().concat(), expected);
