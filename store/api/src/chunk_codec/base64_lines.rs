@@ -2,14 +2,22 @@
 
 use std::{num::NonZeroUsize, sync::LazyLock};
 
-use base64_next::{
-    Engine,
-    engine::{Simd, general_purpose::PAD},
-};
+use base64_next::{Engine, engine};
 use serde::{Deserialize, Serialize};
 
 /// Accepts only canonical padding and trailing bits, so decoding loses nothing.
-static BASE64: LazyLock<Simd> = LazyLock::new(|| Simd::standard(PAD));
+#[cfg(any(
+    target_arch = "x86_64",
+    all(target_arch = "aarch64", target_feature = "neon")
+))]
+static BASE64: LazyLock<engine::Simd> =
+    LazyLock::new(|| engine::Simd::standard(engine::general_purpose::PAD));
+#[cfg(not(any(
+    target_arch = "x86_64",
+    all(target_arch = "aarch64", target_feature = "neon")
+)))]
+static BASE64: LazyLock<engine::GeneralPurpose> =
+    LazyLock::new(|| engine::general_purpose::STANDARD);
 
 /// Line breaks of a piece of base64. A piece may start with a line break, but never ends with one.
 #[derive(Clone, Copy, Serialize, Deserialize)]
