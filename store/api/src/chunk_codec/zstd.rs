@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 use mailrook_shard::BodyChunk;
-use zstd_safe::{CCtx, DCtx};
+use zstd_safe::{CCtx, CParameter, DCtx};
 
 use super::damaged;
 use crate::StoreError;
@@ -11,6 +11,10 @@ use crate::StoreError;
 /// Compression level of bodies. A change needs no feature level, but a part is shared only with
 /// parts that compressed to the same bytes.
 const ZSTD_LEVEL: i32 = 1;
+
+/// Shortest match, in bytes. Up to 16 KiB the level's default is 5, which takes 5 % more
+/// instructions to compress and 12 % more to decompress, for under 2 % of space.
+const MATCH_LEN_MIN: u32 = 6;
 
 thread_local! {
     // Reused, because a new context must allocate and clear its tables.
@@ -21,8 +25,11 @@ thread_local! {
 /// Returns `None` if the library cannot allocate memory.
 pub(super) fn compress(raw: &[u8]) -> Option<Vec<u8>> {
     let mut frame = vec![0_u8; zstd_safe::compress_bound(raw.len())];
-    let len = COMPRESSOR
-        .with_borrow_mut(|context| context.compress(frame.as_mut_slice(), raw, ZSTD_LEVEL));
+    let len = COMPRESSOR.with_borrow_mut(|context| {
+        context.set_parameter(CParameter::CompressionLevel(ZSTD_LEVEL))?;
+        context.set_parameter(CParameter::MinMatch(MATCH_LEN_MIN))?;
+        context.compress2(frame.as_mut_slice(), raw)
+    });
     frame.truncate(len.ok()?);
     // Memory budgets count a prepared message by its length.
     frame.shrink_to_fit();
