@@ -17,7 +17,8 @@ use std::{
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_cluster::{GroupError, Node};
-use mailrook_kv::{KeySpace, KvError, ReadView, RecordError, ScanDirection};
+use mailrook_kv::{KeySpace, KvError, ReadView, RecordError, ScanDirection, prefix_end};
+use mailrook_mailbox::PART_KEYS;
 use mailrook_transport::{ClusterNetwork, LinkState, NodeCallError, NodeChannel, TrafficClass};
 use mailrook_types::{NodeId, ShardId};
 use thiserror::Error;
@@ -206,6 +207,7 @@ fn compute_digest(state: &dyn ReadView, cancelled: &AtomicBool) -> Result<Replic
     // Upper bound for all keys, which begin with a table tag.
     const END: [u8; 1] = [0xff];
     let mut hasher = blake3::Hasher::new();
+    let mut missing_parts = 0_i64;
     for space in KeySpace::ALL {
         state.scan(
             space,
@@ -213,6 +215,9 @@ fn compute_digest(state: &dyn ReadView, cancelled: &AtomicBool) -> Result<Replic
             &END,
             ScanDirection::Forward,
             &mut |key, value| {
+                if key.starts_with(PART_KEYS) {
+                    missing_parts += if space == KeySpace::Body { -1 } else { 1 };
+                }
                 for bytes in [key, value] {
                     hasher.update(&(bytes.len() as u64).to_le_bytes());
                     hasher.update(bytes);
@@ -224,5 +229,69 @@ fn compute_digest(state: &dyn ReadView, cancelled: &AtomicBool) -> Result<Replic
             },
         )?;
     }
+    if missing_parts != 0 {
+        read_parts(state, cancelled)?;
+    }
     Ok(*hasher.finalize().as_bytes())
+}
+
+/// Reads each part by its key. The replica fails the read of a missing one, and has it repaired.
+fn read_parts(state: &dyn ReadView, cancelled: &AtomicBool) -> Result<(), KvError> {
+    let mut read = Ok(());
+    let mut visit = |key: &[u8], _: &[u8]| {
+        read = state.get(KeySpace::Body, key).map(drop);
+        match read.is_err() || cancelled.load(Ordering::Relaxed) {
+            true => ControlFlow::Break(()),
+            false => ControlFlow::Continue(()),
+        }
+    };
+    let end = prefix_end(PART_KEYS);
+    state.scan(
+        KeySpace::Index,
+        PART_KEYS,
+        &end,
+        ScanDirection::Forward,
+        &mut visit,
+    )?;
+    read
+}
+
+#[cfg(test)]
+mod tests {
+    use mailrook_kv::{KvStore, KvWriteBatch, MemorySnapshot, MemoryStore};
+
+    use super::*;
+
+    /// Fails the read of a missing part, as a replica does.
+    struct Replica(MemorySnapshot);
+
+    impl ReadView for Replica {
+        fn get(&self, space: KeySpace, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
+            let missing = || KvError::Damaged("missing".to_owned());
+            self.0.get(space, key)?.ok_or_else(missing).map(Some)
+        }
+
+        fn scan(
+            &self,
+            space: KeySpace,
+            start: &[u8],
+            end: &[u8],
+            direction: ScanDirection,
+            visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+        ) -> Result<(), KvError> {
+            self.0.scan(space, start, end, direction, visit)
+        }
+    }
+
+    #[test]
+    fn replica_with_a_missing_part_has_no_digest() {
+        let store = MemoryStore::new();
+        for (space, is_whole) in [(KeySpace::Index, false), (KeySpace::Body, true)] {
+            let mut batch = KvWriteBatch::default();
+            batch.put(space, [PART_KEYS, b"digest".as_slice()].concat(), vec![1]);
+            store.write(batch).unwrap();
+            let digest = compute_digest(&Replica(store.snapshot()), &AtomicBool::new(false));
+            assert_eq!(digest.is_ok(), is_whole);
+        }
+    }
 }

@@ -59,7 +59,7 @@ pub use export::{
     BODY_RECORDS, body_chunk_keys, body_part_keys, chunk_keys, message_body_key, visit_chunk_keys,
 };
 pub use mailrook_shard::*;
-pub use part::{AttachmentUsage, attachment_usage, mark_part_lost};
+pub use part::{AttachmentUsage, PART_KEYS, attachment_usage, mark_part_lost};
 pub use query_handler::{NoOpCheck, execute_query};
 pub use queue::edit::kept_original_body;
 pub use replay::{

@@ -17,6 +17,9 @@ use crate::{
 /// unnoticed damage to a years-old blob, which a single node cannot repair.
 const REWRITE_AFTER: Duration = Duration::from_secs(86_400);
 
+/// Prefix of the keys of all parts, in [`KeySpace::Index`] and in [`KeySpace::Body`].
+pub const PART_KEYS: &[u8] = &[key::PART];
+
 /// Size of the attachments that are stored as parts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttachmentUsage {

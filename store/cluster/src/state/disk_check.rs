@@ -9,7 +9,7 @@
 
 use std::{ops::ControlFlow, path::Path, sync::Arc};
 
-use mailrook_kv::{BodyKeyDecoder, KeySpace, KvError, KvWriteBatch, ScanDirection};
+use mailrook_kv::{BodyKeyDecoder, KeySpace, KvError, KvWriteBatch, ReadView, ScanDirection};
 use rocksdb::{
     BoundColumnFamily, DB, DBRawIteratorWithThreadMode, ErrorKind, Options, ReadOptions,
 };
@@ -115,13 +115,7 @@ impl GroupStateStore {
     ) -> Result<ChunkRewrite, KvError> {
         let _writing = self.writing.lock();
         let store = self.store()?;
-        let mut own = store.get(KeySpace::Body, key);
-        if matches!(own, Ok(None))
-            && let Some(record) = store.get(KeySpace::Index, key)?
-            && has_own_body(body_keys, key, &record)
-        {
-            own = Err(KvError::Damaged(MISSING.to_owned()));
-        }
+        let own = read_body(&*store, key, body_keys);
         let value = match (own, intact) {
             (Ok(Some(value)), _) | (Err(KvError::Damaged(_)), Some(value)) => value,
             (Ok(None), _) => return Ok(ChunkRewrite::Deleted),
@@ -135,6 +129,26 @@ impl GroupStateStore {
         batch.put(KeySpace::Body, key.to_vec(), value);
         self.check_write(store.commit(batch, record))?;
         Ok(ChunkRewrite::Rewritten)
+    }
+}
+
+/// Reads a body. Its absence is damage if the index record with the same key references it.
+pub(crate) fn read_body(
+    view: &dyn ReadView,
+    key: &[u8],
+    body_keys: Option<BodyKeyDecoder>,
+) -> Result<Option<Vec<u8>>, KvError> {
+    let body = view.get(KeySpace::Body, key)?;
+    // Saves a lookup for tables without bodies, which the decoder recognises by the key alone.
+    let owns_nothing = |decode: BodyKeyDecoder| decode(key, &[]).is_ok_and(|keys| keys.is_empty());
+    if body.is_some() || body_keys.is_none_or(owns_nothing) {
+        return Ok(body);
+    }
+    match view.get(KeySpace::Index, key)? {
+        Some(record) if has_own_body(body_keys, key, &record) => {
+            Err(KvError::Damaged(MISSING.to_owned()))
+        }
+        _ => Ok(None),
     }
 }
 

@@ -52,7 +52,9 @@ use tokio::time::Instant;
 
 pub(crate) use applied_state::AppliedState;
 pub(crate) use damage::{Damage, DamageTracker, DamagedChunk};
-pub(crate) use disk_check::{ChunkRewrite, DAMAGED_CHUNKS_MAX, ScrubPosition, ScrubSlice};
+pub(crate) use disk_check::{
+    ChunkRewrite, DAMAGED_CHUNKS_MAX, ScrubPosition, ScrubSlice, read_body,
+};
 pub(crate) use progress_view::ProgressView;
 pub(crate) use rocksdb_engine::RocksDbEngine;
 pub(crate) use staging::{StagingBase, StateSize, folder_bytes, read_uncached, state_size};

@@ -4,7 +4,7 @@ use std::{cell::RefCell, ops::ControlFlow, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
-use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, SkipVisitor};
+use mailrook_kv::{BodyKeyDecoder, KeySpace, KvError, ReadView, ScanDirection, SkipVisitor};
 use mailrook_types::{NodeId, ShardId};
 use openraft::{ServerState, async_runtime::watch::WatchReceiver, error::ClientWriteError};
 use tokio::sync::oneshot;
@@ -17,7 +17,7 @@ use crate::{
     COMMAND_BYTES_MAX, ConsensusGroup, GroupError, GroupStatus, GroupWatch, RaftRole,
     ReplicationProgress,
     simulation::run_blocking,
-    state::{AppliedState, Damage, ProgressView},
+    state::{AppliedState, Damage, ProgressView, read_body},
 };
 
 /// Timeout for a reader that waits for a given log entry to be applied. If it expires, the replica
@@ -84,7 +84,7 @@ impl ConsensusGroup for RaftGroup {
         let visited =
             self.state
                 .visit_at_entry(index, ENTRY_TIMEOUT, &mut |snapshot, entry_index| {
-                    let recorder = DamageRecorder::new(snapshot);
+                    let recorder = DamageRecorder::new(snapshot, self.body_key_decoder());
                     visit(&recorder, entry_index);
                     damage = recorder.damage.into_inner();
                 });
@@ -245,7 +245,7 @@ impl RaftGroup {
         snapshot: &dyn ReadView,
         visit: &mut dyn FnMut(&dyn ReadView, i64),
     ) -> Option<Damage> {
-        let recorder = DamageRecorder::new(snapshot);
+        let recorder = DamageRecorder::new(snapshot, self.body_key_decoder());
         // Read the clock after taking the snapshot. The last command's timestamp would never
         // advance in an idle group.
         let time_ms = self.clock.stamp().max(self.state.applied_time_ms());
@@ -261,7 +261,7 @@ impl RaftGroup {
         self.replica_state.check_running()?;
         let mut damage = None;
         let visited = self.state.visit_with_applied(&mut |snapshot, applied| {
-            let recorder = DamageRecorder::new(snapshot);
+            let recorder = DamageRecorder::new(snapshot, self.body_key_decoder());
             visit(&recorder, applied);
             damage = recorder.damage.into_inner();
         });
@@ -330,13 +330,18 @@ impl RaftGroup {
 /// Read view that records any damage it encounters, because the reader may swallow the error.
 struct DamageRecorder<'a> {
     read: &'a dyn ReadView,
+    body_keys: Option<BodyKeyDecoder>,
     damage: RefCell<Option<Damage>>,
 }
 
 impl<'a> DamageRecorder<'a> {
-    fn new(read: &'a dyn ReadView) -> DamageRecorder<'a> {
+    fn new(read: &'a dyn ReadView, body_keys: Option<BodyKeyDecoder>) -> DamageRecorder<'a> {
         let damage = RefCell::new(None);
-        DamageRecorder { read, damage }
+        DamageRecorder {
+            read,
+            body_keys,
+            damage,
+        }
     }
 
     fn record_damage<T>(
@@ -359,7 +364,11 @@ impl<'a> DamageRecorder<'a> {
 
 impl ReadView for DamageRecorder<'_> {
     fn get(&self, space: KeySpace, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
-        self.record_damage(space, Some(key), self.read.get(space, key))
+        let value = match space {
+            KeySpace::Body => read_body(self.read, key, self.body_keys),
+            KeySpace::Index | KeySpace::Detail => self.read.get(space, key),
+        };
+        self.record_damage(space, Some(key), value)
     }
 
     fn scan(

@@ -203,7 +203,16 @@ async fn missing_parts_are_fetched_from_another_replica() {
     drop(store);
     flush(node);
     let scrubbers = Scrubbers::start(cluster.nodes.values());
-    scrubbers.of(id).start_pass();
+    // A comparison of replicas meets one, and the scrub finds the others.
+    let compared = cluster
+        .group(id, ONE)
+        .visit_state_at_index(0, &mut |view, _| {
+            assert!(view.get(KeySpace::Body, &5_u64.to_be_bytes()).is_err());
+        });
+    assert!(
+        matches!(compared, Err(GroupError::Damaged { .. })),
+        "{compared:?}"
+    );
     until("three repairs", || {
         scrubbers.of(id).report().repaired_chunks == 3
     })
