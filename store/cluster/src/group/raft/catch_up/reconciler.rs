@@ -188,6 +188,8 @@ impl Reconciler<'_> {
                 match step {
                     Step::Body { key, is_kept } => match answers.next() {
                         Some(BodyAnswer::Same) => {}
+                        // The leader has lost it, and the local copy may be the last one.
+                        Some(BodyAnswer::Absent) if is_kept => {}
                         Some(BodyAnswer::Absent) => waiting.push((key, None)),
                         Some(BodyAnswer::Value(body)) => waiting.push((key, Some(body.into_vec()))),
                         None => {

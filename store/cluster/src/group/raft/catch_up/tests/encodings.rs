@@ -1,10 +1,10 @@
 //! Catch-up of a real shard whose message was deleted, and stored again in another encoding.
 
-use mailrook_kv::{KvStore, ReadView, StateMachine, WriteOverlay};
+use mailrook_kv::{KeySpace, KvStore, ReadView, StateMachine, WriteOverlay};
 use mailrook_mailbox::{
     AccountAdminOperation, AccountCommand, AccountOperation, AppendBatch, BodyChunk,
-    BodyChunkCodec, BodySource, MailboxRef, NewMessage, NewMessageBody, QuotaLimit, ShardCommand,
-    ShardReply, ShardStateMachine, SplitChunk,
+    BodyChunkCodec, BodySource, MailboxRef, NewMessage, NewMessageBody, PART_KEYS, QuotaLimit,
+    ShardCommand, ShardReply, ShardStateMachine, SplitChunk,
 };
 use mailrook_types::{
     AccountId, BlobHash, Flags, MailboxName, OperationId, StoreClientId, Timestamp,
@@ -91,4 +91,27 @@ async fn replica_takes_over_the_encoding_and_the_parts_of_the_leader() {
             assert_eq!(pairs_of(&replica), *new);
         }
     }
+}
+
+#[tokio::test]
+async fn replica_keeps_a_part_that_the_leader_has_lost() {
+    let [old, new] = [1, 2].map(|references: usize| {
+        let chunk = SplitChunk {
+            base64_len: 50,
+            layout: b"text",
+            parts: vec![b"logo".as_slice(); references],
+        };
+        shard_with(BodyChunkCodec::Split, chunk.encode())
+    });
+    let mut damaged = new.clone();
+    damaged.retain(|(space, key), _| *space != KeySpace::Body || !key.starts_with(PART_KEYS));
+    let (leader, replica) = (store_of(&damaged), store_of(&old));
+    attempt(
+        &leader,
+        &replica,
+        ShardStateMachine.body_key_decoder(),
+        usize::MAX,
+    )
+    .await;
+    assert_eq!(pairs_of(&replica), new);
 }
