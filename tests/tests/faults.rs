@@ -451,14 +451,7 @@ fn node_with_a_full_disk_recovers_once_mail_is_deleted() {
     let mut imap = cluster.imap(0, OBSERVED).unwrap();
     let mut append = |count: usize| {
         for _ in 0..count {
-            // Letters that do not compress.
-            let letter = |at: usize| match at % 76 {
-                74 => b'\r',
-                75 => b'\n',
-                _ => rand::random_range(b'A'..=b'z'),
-            };
-            let mut text = b"Subject: large\r\n\r\n".to_vec();
-            text.extend((0..MESSAGE_BYTES / 76 * 76).map(letter));
+            let text = incompressible_message(MESSAGE_BYTES);
             assert!(imap.append("INBOX", "", &text).unwrap().is_ok());
         }
     };
@@ -522,6 +515,18 @@ fn membership_changes_complete_under_load_despite_a_node_kill() {
     });
 }
 
+/// Returns a unique message that takes about `len` bytes in the store.
+fn incompressible_message(len: usize) -> Vec<u8> {
+    let byte = |at: usize| match at % 76 {
+        74 => b'\r',
+        75 => b'\n',
+        _ => rand::random_range(b' '..=u8::MAX),
+    };
+    let mut text = b"Subject: noise\r\n\r\n".to_vec();
+    text.extend((0..len / 76 * 76).map(byte));
+    text
+}
+
 #[track_caller]
 fn until(done: impl FnMut() -> bool) {
     wait_until(TIMEOUT, "a condition", done).unwrap();
@@ -539,15 +544,9 @@ fn catch_up_progress_of_a_new_replica_shows_in_every_status() {
     })
     .unwrap();
     // A body that comes with its command, and uploaded ones, which take eight seconds at that rate.
-    let message = |seed: u64, lines: usize| {
-        let mut random = <rand::rngs::StdRng as rand::SeedableRng>::seed_from_u64(seed);
-        let line = |_| format!("{:032x}\r\n", rand::Rng::random::<u128>(&mut random));
-        let body: String = (0..lines).map(line).collect();
-        format!("Subject: {seed}\r\n\r\n{body}").into_bytes()
-    };
     let mut imap = cluster.imap(0, 0).unwrap();
-    for (seed, lines) in (0..).zip([10, 60_000, 60_000, 60_000, 60_000, 60_000]) {
-        let text = message(seed, lines);
+    for len in std::iter::once(340).chain([1_700_000; 5]) {
+        let text = incompressible_message(len);
         imap.append_many("INBOX", &[("", &text)]).unwrap();
     }
     let new = cluster.add_node().unwrap();
@@ -579,11 +578,8 @@ fn node_catches_up_over_a_narrow_link() {
     .unwrap();
     cluster.stop(2).unwrap();
     // Each entry of 256 KiB takes longer to arrive than the failure detector waits for a pong.
-    let mut random = <rand::rngs::StdRng as rand::SeedableRng>::seed_from_u64(1);
     for account in 0..4 {
-        let line = |_| format!("{:032x}\r\n", rand::Rng::random::<u128>(&mut random));
-        let body: String = (0..16_000).map(line).collect();
-        let message = format!("Subject: missed\r\n\r\n{body}").into_bytes();
+        let message = incompressible_message(500_000);
         let mut imap = cluster.imap(0, account).unwrap();
         imap.append_many("INBOX", &[("", &message)]).unwrap();
     }
@@ -596,7 +592,7 @@ fn node_catches_up_over_a_narrow_link() {
 #[test]
 #[ignore = "needs --long"]
 fn node_behind_the_truncated_raft_log_catches_up_incrementally() {
-    const MAIL_BYTES: u64 = 90 << 20;
+    const MAIL_BYTES: u64 = 130 << 20;
     let options = ClusterOptions {
         accounts: 2,
         shards: 1,
@@ -623,8 +619,11 @@ fn node_behind_the_truncated_raft_log_catches_up_incrementally() {
     let status = cluster.member(2).ask(&["status"], "").unwrap();
     let received = status["node"]["catch_up_received_bytes"].as_u64().unwrap();
     println!("received {received} bytes for {missed} bytes of mail");
-    // Compression takes a third, so the whole shard would be more than the missed mail.
-    assert!((missed / 2..missed).contains(&received), "{received}");
+    // Compression takes half, so the whole shard would be about as much as the missed mail.
+    assert!(
+        (missed * 3 / 8..missed * 3 / 4).contains(&received),
+        "{received}"
+    );
 }
 
 /// Sends a burst of messages and kills the leader in between: none may be lost.

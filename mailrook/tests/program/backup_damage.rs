@@ -92,13 +92,13 @@ impl Site {
         });
     }
 
-    /// Gives each user two messages of 50 kB, so that a pack has several encrypted chunks.
+    /// Gives each user two messages that compress to 50 kB, so that a pack has several encrypted chunks.
     fn add_mail(&mut self) {
         for user in USERS {
             let mut client = Client::login(self.node().port("imap"), user).unwrap();
             for _ in 0..2 {
                 let mut text = format!("Subject: letter {}\r\n\r\n", self.mail.len());
-                for line in 0..750 {
+                for line in 0..1_500 {
                     let noise = blake3::hash(format!("{} {line}", self.mail.len()).as_bytes());
                     text += &format!("{noise}\r\n");
                 }

@@ -129,7 +129,8 @@ impl MailSource {
         let serial = self.next_serial.fetch_add(1, Ordering::Relaxed) as usize;
         let user = &self.users[serial % self.users.len()];
         let header = format!("X-Serial: {serial}\r\n");
-        let text = [header.as_bytes(), &self.templates[serial % TEMPLATES]].concat();
+        let mut text = [header.as_bytes(), &self.templates[serial % TEMPLATES]].concat();
+        vary_attachments(&mut text, (serial / TEMPLATES) as u16);
         let begun = Instant::now();
         loop {
             match send(session.take(), user, &text) {
@@ -141,6 +142,15 @@ impl MailSource {
                 Err(_) => thread::sleep(DEFERRAL_DELAY),
             }
         }
+    }
+}
+
+/// Writes `round` into some lines of base64, so that the store cannot share the attachments.
+fn vary_attachments(text: &mut [u8], round: u16) {
+    let lines = text.split_mut(|byte| *byte == b'\n');
+    let base64 = lines.filter(|line| line.len() == 77 && !line.contains(&b' '));
+    for line in base64.step_by(50) {
+        line[..4].copy_from_slice(format!("{round:04x}").as_bytes());
     }
 }
 

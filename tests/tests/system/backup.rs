@@ -55,7 +55,7 @@ fn refused(node: &Node, arguments: &[&str]) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// Appends messages of 4 KB that cannot be compressed much.
+/// Appends messages that take 4 KB when compressed.
 fn fill(port: u16, account: &Account, messages: std::ops::Range<usize>) {
     let mut imap = Imap::login(port, &account.user, &account.password).unwrap();
     let noise = |_| {
@@ -65,7 +65,7 @@ fn fill(port: u16, account: &Account, messages: std::ops::Range<usize>) {
             rand::random::<u128>()
         )
     };
-    let body = || (0..60).map(noise).collect::<String>();
+    let body = || (0..115).map(noise).collect::<String>();
     let made: Vec<String> = messages.map(|number| mail(number) + &body()).collect();
     let messages: Vec<(&str, &[u8])> = made.iter().map(|m| ("", m.as_bytes())).collect();
     imap.append_many("INBOX", &messages).unwrap();
