@@ -14,6 +14,8 @@ const PASSWORD: &str = "correct-horse-battery";
 /// Neither marker repeats four bytes, so LZ4 leaves its first occurrence as it is.
 const DELETED: &str = "Zq7Xk2Vw9Jp4Hb6N";
 const KEPT: &str = "Lm3Ty8Rc5Gd1Fs0W";
+/// The end of the SST property `rocksdb.column.family.name`, and its value.
+const DETAIL_TABLE: &str = "namedetail";
 
 fn login(node: &Node) -> Session {
     let (mut imap, _) = Session::open(node.port("imap"));
@@ -28,8 +30,16 @@ fn ok(imap: &mut Session, command: &str) -> String {
     reply
 }
 
+/// Appends a message of text, and one with an attachment.
 fn append(imap: &mut Session, marker: &str) {
-    // The attachment is stored decoded, in a blob file. Within noise, zstd leaves the marker as it is.
+    // Both are long enough, also when compressed, to be stored in a blob file.
+    let lines = (0..300u32).map(|line| format!("{:x}\r\n", line.wrapping_mul(2_654_435_761)));
+    let text = format!(
+        "Subject: {marker}\r\n\r\n{marker}\r\n{}",
+        lines.collect::<String>()
+    );
+    ok(imap, &format!("APPEND INBOX {{{}+}}\r\n{text}", text.len()));
+
     let mut file = vec![0_u8; 4_000];
     blake3::Hasher::new().finalize_xof().fill(&mut file);
     file.extend_from_slice(marker.as_bytes());
@@ -40,10 +50,32 @@ fn append(imap: &mut Session, marker: &str) {
     ok(imap, &format!("APPEND INBOX {{{}+}}\r\n{text}", text.len()));
 }
 
-fn has_marker(machines: &Machines, node: &str, marker: &str) -> bool {
+/// Returns a file as text, followed by the content of the zstd frames in it: bodies, parts, and
+/// blocks of message details.
+fn readable(bytes: &[u8]) -> String {
+    // RFC 8878 §3.1.1.
+    const MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+    let mut text = String::from_utf8_lossy(bytes).into_owned();
+    let mut content = vec![0_u8; 1 << 20];
+    let mut rest = bytes;
+    while let [first, after @ ..] = rest {
+        if *first == MAGIC[0]
+            && rest.starts_with(&MAGIC)
+            && let Ok(end) = zstd_safe::find_frame_compressed_size(rest)
+            && let Ok(len) = zstd_safe::decompress(content.as_mut_slice(), &rest[..end])
+        {
+            text.push_str(&String::from_utf8_lossy(&content[..len]));
+        }
+        rest = after;
+    }
+    text
+}
+
+/// True if one of the node's files contains all of the markers.
+fn has_markers(machines: &Machines, node: &str, markers: &[&str]) -> bool {
     files_below(&machines.data(node)).iter().any(|file| {
-        let bytes = fs::read(file).unwrap_or_default();
-        String::from_utf8_lossy(&bytes).contains(marker)
+        let text = readable(&fs::read(file).unwrap_or_default());
+        markers.iter().all(|marker| text.contains(*marker))
     })
 }
 
@@ -63,13 +95,13 @@ fn erased_mail_remains_in_no_file_on_any_node() {
     let mut imap = login(node);
     append(&mut imap, DELETED);
     append(&mut imap, KEPT);
-    // This also moves both messages from the log into the same files.
+    // This also moves all messages from the log into the same files.
     let printed = node.done(&["erase-deleted"]);
     assert!(
         printed.starts_with("Deleted mail was erased on n1, n2, n3."),
         "{printed}"
     );
-    ok(&mut imap, "STORE 1 +FLAGS (\\Deleted)");
+    ok(&mut imap, "STORE 1:2 +FLAGS (\\Deleted)");
     ok(&mut imap, "EXPUNGE");
     drop(imap);
 
@@ -82,7 +114,8 @@ fn erased_mail_remains_in_no_file_on_any_node() {
         "{printed}"
     );
     for name in ["n1", "n2", "n3"] {
-        assert!(has_marker(&machines, name, DELETED), "{name}");
+        let text = format!("\r\n{DELETED}\r\n");
+        assert!(has_markers(&machines, name, &[text.as_str()]), "{name}");
     }
 
     // Ten minutes later.
@@ -102,13 +135,16 @@ fn erased_mail_remains_in_no_file_on_any_node() {
         (code == 0).then_some(()).ok_or(printed + &said)
     });
     for name in ["n1", "n2", "n3"] {
-        assert!(!has_marker(&machines, name, DELETED), "{name}");
-        assert!(has_marker(&machines, name, KEPT), "{name}");
+        assert!(!has_markers(&machines, name, &[DELETED]), "{name}");
+        assert!(
+            has_markers(&machines, name, &[KEPT, DETAIL_TABLE]),
+            "{name}"
+        );
     }
     // The body cache admits the message on its second read, and answers the third.
     let mut imap = login(node);
     for _ in 0..3 {
-        assert!(ok(&mut imap, "FETCH 1 BODY[]").contains(KEPT));
+        assert!(ok(&mut imap, "FETCH 1 BODY[TEXT]").contains(KEPT));
     }
     let metrics = http(node.port("http"), "/metrics").1;
     assert!(
