@@ -1,11 +1,19 @@
 //! An attachment that arrives in different messages is stored once, and comes back exactly.
 
-use std::fs;
+use std::{
+    fs,
+    io::{BufRead, BufReader, Write},
+    net::TcpListener,
+    process::Command,
+    sync::mpsc,
+    thread,
+    time::Duration,
+};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use crate::harness::{Dev, Session, files_below};
+use crate::harness::{Dev, Session, files_below, outcome};
 
 fn message(text: &str, file: &str, line_len: usize) -> String {
     let mut message = format!(
@@ -31,9 +39,98 @@ fn stored_bytes(dev: &Dev) -> u64 {
     status["node"]["attachment_stored_bytes"].as_u64().unwrap()
 }
 
+fn send(port: u16, login: &[&str], (from, to): (&str, &str), message: &str) {
+    let (mut smtp, _) = Session::open(port);
+    let transaction = [
+        format!("MAIL FROM:<{from}>"),
+        format!("RCPT TO:<{to}>"),
+        "DATA".to_owned(),
+        format!("From: {from}\r\n{message}."),
+    ];
+    for command in login
+        .iter()
+        .copied()
+        .chain(transaction.iter().map(String::as_str))
+    {
+        let reply = smtp.ask(command);
+        assert!(reply.starts_with(['2', '3']), "{reply}");
+    }
+}
+
+/// Acts as a relay host, and returns all that it receives up to the end of the first message.
+fn receive(relay: &TcpListener) -> String {
+    let mut stream = BufReader::new(relay.accept().unwrap().0);
+    let (mut received, mut reply) = (String::new(), "220 relay.test\r\n");
+    while !received.ends_with("\r\n.\r\n") {
+        stream.get_mut().write_all(reply.as_bytes()).unwrap();
+        assert!(stream.read_line(&mut received).unwrap() > 0);
+        reply = match reply {
+            "" | "354 go on\r\n" => "",
+            _ if received.ends_with("\nDATA\r\n") => "354 go on\r\n",
+            _ => "250 ok\r\n",
+        };
+    }
+    received
+}
+
+/// Sends a JMAP request: a POST if there is `data`, in the syntax of curl.
+fn jmap(dev: &Dev, login: &str, path: &str, data: Option<&str>) -> String {
+    let mut curl = Command::new("curl");
+    curl.args(["--silent", "--fail", "--max-time", "120", "--user", login]);
+    curl.args(["--cacert", dev.info["ca"].as_str().unwrap()]);
+    if let Some(data) = data {
+        curl.args(["--header", "Content-Type: application/json"]);
+        curl.args(["--data-binary", data]);
+    }
+    curl.arg(format!(
+        "https://localhost:{}/jmap/{path}",
+        dev.port("https")
+    ));
+    let (code, printed, _) = outcome(&curl.output().unwrap());
+    assert_eq!(code, 0, "{path}");
+    printed
+}
+
+/// Imports a message into the inbox, and downloads it and its second part.
+fn through_jmap(dev: &Dev, login: &str, message: &str) -> [String; 2] {
+    const MAIL: &str = "urn:ietf:params:jmap:mail";
+    let request = |path: &str, data: Option<&str>| -> Value {
+        serde_json::from_str(&jmap(dev, login, path, data)).unwrap()
+    };
+    let session = request("session", None);
+    let account = session["primaryAccounts"][MAIL].as_str().unwrap();
+    let call = |method: &str, mut arguments: Value| {
+        arguments["accountId"] = account.into();
+        let using = ["urn:ietf:params:jmap:core", MAIL];
+        let body = json!({"using": using, "methodCalls": [[method, arguments, "a"]]}).to_string();
+        request("api", Some(body.as_str()))["methodResponses"][0][1].clone()
+    };
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(file.path(), message).unwrap();
+    let data = format!("@{}", file.path().display());
+    let uploaded = request(&format!("upload/{account}"), Some(data.as_str()));
+    let found = call("Mailbox/query", json!({"filter": {"role": "inbox"}}));
+    let inbox = found["ids"][0].as_str().unwrap();
+    let email = json!({"blobId": uploaded["blobId"], "mailboxIds": {inbox: true}});
+    let imported = call("Email/import", json!({"emails": {"e": email}}));
+    let read = call(
+        "Email/get",
+        json!({"ids": [imported["created"]["e"]["id"]]}),
+    );
+    let email = &read["list"][0];
+    [email, &email["textBody"][1]].map(|entity| {
+        let blob = entity["blobId"].as_str().unwrap();
+        jmap(dev, login, &format!("download/{account}/{blob}/file"), None)
+    })
+}
+
 #[test]
 fn attachment_is_stored_once_and_read_back_exactly() {
-    let dev = Dev::start(&["--plaintext"], &[]);
+    let relay = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = relay.local_addr().unwrap().to_string();
+    let (sender, relayed) = mpsc::channel();
+    thread::spawn(move || sender.send(receive(&relay)));
+    let dev = Dev::start(&["--plaintext", "--relay", &address], &[]);
     let [user, password] =
         ["user", "password"].map(|name| dev.info["accounts"][0][name].as_str().unwrap());
     let line = |number: u32| blake3::hash(&number.to_be_bytes()).to_string() + "\r\n";
@@ -43,18 +140,12 @@ fn attachment_is_stored_once_and_read_back_exactly() {
         message("by SMTP", &file, 76),
         message(&"by APPEND\r\n".repeat(999), &file, 64),
         message("by import", &file, 73),
+        message("by LMTP", &file, 72),
+        message("by JMAP", &file, 60),
     ];
 
-    let (mut smtp, _) = Session::open(dev.port("smtp"));
-    for command in [
-        "EHLO client.test",
-        "MAIL FROM:<you@example.org>",
-        &format!("RCPT TO:<{user}>"),
-        "DATA",
-    ] {
-        smtp.ask(command);
-    }
-    assert!(smtp.ask(&format!("{}.", messages[0])).starts_with("250 "));
+    let (ehlo, inbound) = ("EHLO client.test", ("you@example.org", user));
+    send(dev.port("smtp"), &[ehlo], inbound, &messages[0]);
     let once = stored_bytes(&dev);
     assert!((1..file.len() as u64).contains(&once), "{once}");
 
@@ -77,12 +168,20 @@ fn attachment_is_stored_once_and_read_back_exactly() {
     }
     fs::write(dir.path().join("in/new/1.a.host"), &messages[2]).unwrap();
     admin(&dev, &["import", user, "--from", &maildir("in")]);
+    send(
+        dev.port("lmtp"),
+        &["LHLO client.test"],
+        inbound,
+        &messages[3],
+    );
+    let [whole, part] = through_jmap(&dev, &format!("{user}:{password}"), &messages[4]);
+    assert!(whole == messages[4] && part == file);
     assert_eq!(stored_bytes(&dev), once);
     assert!(dev.admin(&["status"]).1.contains("\nattachments: "));
 
     imap("SELECT INBOX");
     let found = imap(&format!("SEARCH BODY {}", line(4_999).trim_end()));
-    assert!(found.contains("* SEARCH 1 2 3\r\n"), "{found}");
+    assert!(found.contains("* SEARCH 1 2 3 4 5\r\n"), "{found}");
     let (mut pop3, _) = Session::open(dev.port("pop3"));
     pop3.ask(&format!("USER {user}"));
     pop3.ask(&format!("PASS {password}"));
@@ -117,4 +216,16 @@ fn attachment_is_stored_once_and_read_back_exactly() {
             "{number}"
         );
     }
+
+    let credentials = STANDARD.encode(format!("\0{user}\0{password}"));
+    let auth = format!("AUTH PLAIN {credentials}");
+    send(
+        dev.port("submission"),
+        &[ehlo, auth.as_str()],
+        (user, "you@far.test"),
+        &messages[0],
+    );
+    let (_, text) = messages[0].split_once("\r\n\r\n").unwrap();
+    let received = relayed.recv_timeout(Duration::from_secs(120)).unwrap();
+    assert!(received.ends_with(&format!("\r\n\r\n{text}.\r\n")));
 }
