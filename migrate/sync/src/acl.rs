@@ -5,11 +5,12 @@ use std::collections::HashMap;
 
 use mailrook_imap_client::AclEntry;
 use mailrook_migrate_mailbox::{Folder, Grantee};
+use mailrook_store_api::namespaces::PUBLIC_FOLDERS;
 use mailrook_types::{Address, Rights, RightsUpdate};
 
 use crate::{
-    SyncError, SyncItem, checkpoint::SharedRights, error::Fault, pass::Pass, plan::readable,
-    remote::imap,
+    SyncError, SyncItem, checkpoint::SharedRights, error::Fault, exceptions::is_within, pass::Pass,
+    plan::readable, remote::imap,
 };
 
 /// Cache of directory lookups for the old server's users.
@@ -85,7 +86,7 @@ impl Pass<'_> {
             Some(entries) => entries,
             None => imap!(self.remote, client => client.acl(&source))?,
         };
-        let mut shared = Vec::new();
+        let mut shared: Vec<SharedRights> = Vec::new();
         for entry in &entries {
             match self.map_entry(&item, entry, &entries, users).await? {
                 Ok(rights) => shared.extend(rights),
@@ -94,6 +95,10 @@ impl Pass<'_> {
                     format!("{} is left out: {reason}", entry.identifier),
                 ),
             }
+        }
+        // Cyrus grants `p` to anyone by default. Only in a public folder is that meant for scripts.
+        if !is_within(folder.name.as_str(), PUBLIC_FOLDERS, Some(b'/')) {
+            shared.retain(|entry| entry.grantee != Grantee::Anyone || entry.rights != Rights::POST);
         }
         if self.checkpoint.links[at].acl.as_ref() == Some(&shared) {
             return Ok(());
@@ -125,12 +130,10 @@ impl Pass<'_> {
     ) -> Result<Result<Option<SharedRights>, &'static str>, Fault> {
         let identifier = entry.identifier.as_str();
         let mut rights = parse_rights(&entry.rights);
-        // Cyrus grants `p` to anyone by default, which only concerns delivery.
         if identifier.starts_with('-')
             || matches!(identifier, "owner" | "administrators")
             || identifier == self.login
             || rights.is_empty()
-            || (rights == Rights::POST && is_anyone(identifier))
         {
             return Ok(Ok(None));
         }
@@ -157,6 +160,15 @@ impl Pass<'_> {
                     let reason = format!("{identifier} loses the rights that are denied to {name}");
                     self.report.note(item.clone(), reason);
                 }
+            }
+        }
+        for other in all.iter().filter(|_| grantee == Grantee::Anyone) {
+            let withheld = withheld_rights(other, all);
+            if rights.has_any(withheld) {
+                rights = rights.with_update(RightsUpdate::Remove, withheld);
+                let name = &other.identifier;
+                let reason = format!("{identifier} loses the rights that {name} lacks");
+                self.report.note(item.clone(), reason);
             }
         }
         let identifier = identifier.to_owned();
@@ -260,14 +272,13 @@ impl Pass<'_> {
 
 /// Describes the entries of an ACL that will have another effect after the migration.
 pub(crate) fn acl_differences(entries: &[AclEntry]) -> Vec<String> {
-    let general = entries.iter().filter(|entry| is_anyone(&entry.identifier));
-    let general = general.fold(Rights::NONE, |all, entry| {
-        all.union(parse_rights(&entry.rights))
-    });
+    let general = rights_of_anyone(entries);
     let differences = entries.iter().filter_map(|entry| {
         let identifier = entry.identifier.as_str();
         let effect = if identifier.starts_with('-') {
             "will be subtracted from the other entries"
+        } else if !withheld_rights(entry, entries).is_empty() {
+            "has fewer rights than `anyone`, which will be reduced to the same"
         } else if is_group(identifier) {
             "will be left out; share the folder with an alias after the cutover"
         } else if !is_anyone(identifier)
@@ -283,6 +294,28 @@ pub(crate) fn acl_differences(entries: &[AclEntry]) -> Vec<String> {
         Some(format!("{identifier} {effect}"))
     });
     differences.collect()
+}
+
+/// Returns the rights of `anyone` that an entry withholds. In Dovecot it replaces them, in Cyrus it
+/// adds to them (RFC 4314 §2). An entry that adds nothing can only be meant as a restriction.
+fn withheld_rights(entry: &AclEntry, all: &[AclEntry]) -> Rights {
+    let (own, general) = (parse_rights(&entry.rights), rights_of_anyone(all));
+    let is_restriction = general.contains(own)
+        && !own.contains(Rights::ADMINISTER)
+        && !entry.identifier.starts_with('-')
+        && !is_anyone(&entry.identifier);
+    match is_restriction {
+        // Cyrus grants `p` to anyone by default.
+        true => general.with_update(RightsUpdate::Remove, own.union(Rights::POST)),
+        false => Rights::NONE,
+    }
+}
+
+fn rights_of_anyone(entries: &[AclEntry]) -> Rights {
+    let general = entries.iter().filter(|entry| is_anyone(&entry.identifier));
+    general.fold(Rights::NONE, |all, entry| {
+        all.union(parse_rights(&entry.rights))
+    })
 }
 
 fn is_anyone(identifier: &str) -> bool {

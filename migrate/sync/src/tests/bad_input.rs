@@ -258,8 +258,8 @@ async fn acl_and_script_without_an_equivalent_are_named() {
     let entries = [
         ("anyone", "lrt"),
         ("-user2@example.test", "r"),
-        ("$staff", "lr"),
-        ("gone@example.test", "lr"),
+        ("$staff", "lrt"),
+        ("gone@example.test", "lrt"),
     ];
     for (identifier, rights) in entries {
         client.set_acl(b"INBOX", identifier, rights).await.unwrap();

@@ -123,6 +123,17 @@ async fn public_folders_move_in_and_back_with_their_owner() {
         .await
         .unwrap();
     append(&mut client, "Public/Trash", [1]).await;
+    let restricted = [
+        ("Closed", "anyone lrs\nuser=user2@example.test", None),
+        ("Listed", "anyone lrs\nuser=user2@example.test l", Some("l")),
+        ("Drop", "anyone p", Some("p")),
+    ];
+    for (folder, acl, _) in restricted {
+        let source = format!("Public/{folder}");
+        client.create(source.as_bytes(), None).await.unwrap();
+        let file = public.path().join(format!(".{folder}/dovecot-acl"));
+        fs::write(file, format!("{acl}\nuser={USER} lrwstipekxa\n")).unwrap();
+    }
     keep_names(&rig).await;
 
     let mut worker = rig.worker();
@@ -132,6 +143,13 @@ async fn public_folders_move_in_and_back_with_their_owner() {
     assert_eq!((folder.messages, folder.special_use), (1, None));
     let acl = rig.mail().acl(&folder).await.unwrap();
     assert_eq!(acl, [(Grantee::Anyone, Rights::parse("lr").unwrap())]);
+    for (folder, _, expected) in restricted {
+        let folder = rig.folder(&format!("Public Folders/{folder}")).await;
+        let acl = rig.mail().acl(&folder).await.unwrap();
+        let general = acl.iter().find(|(grantee, _)| *grantee == Grantee::Anyone);
+        let letters = general.map(|(_, rights)| rights.to_string());
+        assert_eq!(letters.as_deref(), expected);
+    }
 
     let (from, to) = (folder.name, name("Public Folders/News"));
     rig.execute(AccountOperation::RenameMailbox { from, to })
