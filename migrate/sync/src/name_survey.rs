@@ -1,7 +1,9 @@
 //! Preview of what a cutover changes in an account's folder names, rights and filing.
 
 use mailrook_sieve::{CompileOptions, compile};
-use mailrook_store_api::{guest_access::parse_shared_name, namespaces::NamespaceLayout};
+use mailrook_store_api::{
+    guest_access::parse_shared_name, namespaces::NamespaceLayout, shard::MailboxRef,
+};
 use mailrook_types::{Address, MailboxName, SpecialUse};
 
 use crate::{
@@ -167,11 +169,27 @@ async fn survey_shared(
             report.note(folder_item(source), reason);
             continue;
         };
-        let Some((owner, _)) = parse_shared_name(name.as_str()) else {
+        let Some((owner, mailbox)) = parse_shared_name(name.as_str()) else {
             continue;
         };
         match stores.directory.account_by_address(&owner).await? {
-            Some(record) => survey.colleagues.push(record.address),
+            Some(record) => {
+                if is_public
+                    && record.home.is_here()
+                    && let Ok(mailbox) = MailboxName::parse(mailbox)
+                    && (stores
+                        .mailstore
+                        .status(record.id, MailboxRef::Name(mailbox)))
+                    .await?
+                    .is_none()
+                {
+                    let reason = format!(
+                        "it will not be copied, because its owner {owner} is not at the back end"
+                    );
+                    report.note(folder_item(source), reason);
+                }
+                survey.colleagues.push(record.address);
+            }
             None => report.note(
                 folder_item(source),
                 format!("its owner {owner} has no account"),

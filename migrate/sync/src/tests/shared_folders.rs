@@ -11,7 +11,7 @@ use mailrook_store_api::{
     shard::AccountOperation,
 };
 use mailrook_tests::old_server::{OldServer as Server, OldServerOptions, Software};
-use mailrook_types::Rights;
+use mailrook_types::{AccountId, Rights};
 
 use super::rig::*;
 use crate::OldServer;
@@ -27,8 +27,8 @@ async fn local_script(rig: &Rig) -> String {
     String::from_utf8_lossy(&script.await.unwrap().text).into_owned()
 }
 
-/// Configures Dovecot's namespaces, with the rig's account as the owner of the public folders.
-async fn keep_names(rig: &Rig) {
+/// Configures Dovecot's namespaces, with this owner of the public folders.
+async fn keep_names(rig: &Rig, owner: AccountId) {
     let layout = NamespacePolicy::Layout(NamespaceLayout {
         separator: '/',
         personal: String::new(),
@@ -39,7 +39,7 @@ async fn keep_names(rig: &Rig) {
     });
     let mut key = PolicyKey::of(PolicyKind::NAMESPACES, PolicySubject::Site);
     let mut changes = vec![policies::put(key.clone(), &layout)];
-    key.target = Some(PolicySubject::Account(rig.account));
+    key.target = Some(PolicySubject::Account(owner));
     changes.push(policies::put(key, &NamespacePolicy::PublicOwner));
     policies::change(&rig.cluster, changes)
         .await
@@ -94,7 +94,7 @@ async fn scripts_and_subscriptions_follow_a_shared_folder() {
     let subscriptions = rig.mail().folders().await.unwrap().subscriptions;
     assert!(subscriptions.contains(&name(LOCAL_ORDERS)));
 
-    keep_names(&rig).await;
+    keep_names(&rig, rig.account).await;
     complete(rig.worker().sync().await);
     assert_eq!(local_script(&rig).await, script);
     let findings = format!("{:?}", rig.worker().survey_names().await.unwrap().findings);
@@ -134,7 +134,12 @@ async fn public_folders_move_in_and_back_with_their_owner() {
         let file = public.path().join(format!(".{folder}/dovecot-acl"));
         fs::write(file, format!("{acl}\nuser={USER} lrwstipekxa\n")).unwrap();
     }
-    keep_names(&rig).await;
+    keep_names(&rig, rig.account).await;
+
+    let mut other = Rig::imap_only(&server, 0).await;
+    keep_names(&other, other.colleague).await;
+    let survey = format!("{:?}", other.worker().survey_names().await.unwrap());
+    assert!(survey.contains("is not at the back end"), "{survey}");
 
     let mut worker = rig.worker();
     complete(worker.final_delta().await);
