@@ -9,7 +9,8 @@ use std::collections::{HashMap, HashSet};
 use mailrook_migrate_mailbox::{
     AccountMail, AddOutcome, Folder, ForeignMessage, MailError, MessageOrigin, UidChoice,
 };
-use mailrook_types::{AccountId, MailboxId, MailboxName, Uid, UidSet};
+use mailrook_sieve_store::ScriptRef;
+use mailrook_types::{AccountId, Flags, MailboxId, MailboxName, Timestamp, Uid, UidSet};
 
 use crate::{SyncError, SyncItem, SyncStores, error::Fault, exceptions::is_within, pass::Pass};
 
@@ -94,6 +95,43 @@ impl Pass<'_> {
     pub async fn retain_folder(&mut self, folder: &Folder) -> Result<(), Fault> {
         let uids = self.mail.uids(folder).await?;
         self.retain_messages(folder, uids).await
+    }
+
+    /// Keeps a script that is about to be deleted as a retained message. In that form it cannot run,
+    /// and does not count towards the limits on scripts.
+    pub async fn retain_script(&mut self, name: &str) -> Result<(), Fault> {
+        let script = ScriptRef::Name(name.to_owned());
+        let text = self.stores.sieve.get(self.account, script).await?.text;
+        let mut content = format!(
+            "Subject: Sieve script {name:?}\r\nMIME-Version: 1.0\r\n\
+             Content-Type: text/plain; charset=utf-8\r\nContent-Transfer-Encoding: 8bit\r\n\r\n"
+        )
+        .into_bytes();
+        for line in text.trim_ascii_end().split(|byte| *byte == b'\n') {
+            content.extend_from_slice(line.strip_suffix(b"\r").unwrap_or(line));
+            content.extend_from_slice(b"\r\n");
+        }
+        let top = MailboxName::parse(RETAINED).expect("letters and spaces are a valid name");
+        let target = self.mail.open_folder(&top, None, None).await?.folder;
+        let mut next = target.uid_next.get();
+        loop {
+            let message = ForeignMessage {
+                uid: UidChoice::New(origin(next)),
+                flags: Flags::default(),
+                date: Some(Timestamp::now()),
+                content: content.clone(),
+            };
+            let mut added = self.mail.add_messages(&target, vec![message]).await?;
+            match added.outcomes.pop() {
+                Some(AddOutcome::Added(_)) => break,
+                Some(AddOutcome::Present(_)) => next = next.wrapping_add(1),
+                Some(AddOutcome::Failed(reason)) => return Err(cannot_retain(&reason)),
+                None => return Err(cannot_retain("the store reported no outcome")),
+            }
+        }
+        let reason = format!("it is missing on the old server; its text is kept in {RETAINED:?}");
+        self.report.note(SyncItem::Script(name.to_owned()), reason);
+        Ok(())
     }
 
     /// Drops the retained messages that were only moved, or have returned, and reports the rest.
@@ -204,6 +242,6 @@ fn origin(uid: u32) -> MessageOrigin {
 
 fn cannot_retain(reason: &str) -> Fault {
     Fault::Item(format!(
-        "a deleted message cannot be moved to {RETAINED:?}: {reason}"
+        "a deleted item cannot be moved to {RETAINED:?}: {reason}"
     ))
 }

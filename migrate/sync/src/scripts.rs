@@ -144,6 +144,10 @@ impl Pass<'_> {
             .iter()
             .filter(|info| !there.texts.contains_key(&info.name))
         {
+            let is_renamed = copied.iter().any(|(_, digest)| *digest == info.digest);
+            if !is_renamed {
+                self.retain_script(&info.name).await?;
+            }
             sieve
                 .delete(account, ScriptRef::Name(info.name.clone()), None)
                 .await?;

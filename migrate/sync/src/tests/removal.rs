@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use mailrook_store_api::shard::{AccountAdminOperation, AccountOperation, QuotaLimit};
 use mailrook_test_providers::MockServer;
+use mailrook_tests::old_server::OldServer as Server;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use super::{
     providers::{add, assert_holds, rig},
-    rig::{Snapshot, USER, complete},
+    rig::{Rig, Snapshot, USER, complete},
 };
-use crate::purge_retained;
+use crate::{OldServer, purge_retained};
 
 const RETAINED_INBOX: &str = "Removed during migration/INBOX";
 
@@ -128,4 +129,30 @@ async fn retained_mail_is_told_from_the_mail_of_the_user() {
     rig.append_here(RETAINED_INBOX, 2).await.unwrap();
     purge_retained(&rig.stores, rig.account).await.unwrap();
     assert_holds(&rig.retained().await, &[(RETAINED_INBOX, &[2])]);
+}
+
+#[tokio::test]
+#[ignore = "needs --system"]
+async fn deleted_script_is_retained_but_a_renamed_one_is_not() {
+    let server = Server::dovecot(1).unwrap();
+    let mut rig = Rig::new(&server, 0).await;
+    let mut sieve = rig.direct.managesieve().await.unwrap().unwrap();
+    sieve.put("lost", b"discard;\r\n").await.unwrap();
+    sieve.put("before", b"keep;\r\n").await.unwrap();
+    let mut worker = rig.worker();
+    complete(worker.sync().await);
+    sieve.put("after", b"keep;\r\n").await.unwrap();
+    for name in ["lost", "before"] {
+        sieve.delete(name).await.unwrap();
+    }
+    complete(worker.final_delta().await);
+    let kept = Vec::from_iter(bodies(&rig.retained().await));
+    assert!(
+        kept.len() == 1 && kept[0].ends_with("\r\n\r\ndiscard;\r\n"),
+        "{kept:?}"
+    );
+
+    worker.release().await.unwrap();
+    purge_retained(&rig.stores, rig.account).await.unwrap();
+    assert_eq!(rig.retained().await, Snapshot::new());
 }
