@@ -14,6 +14,7 @@
 
 use std::time::Duration;
 
+use mailrook_migrate_sync::{SyncItem, SyncReport};
 use mailrook_store_api::meta::AccountHome;
 use tokio::time::{Instant, timeout};
 use tracing::info;
@@ -21,7 +22,7 @@ use tracing::info;
 use crate::{
     engine::Step,
     job::{Job, JobError, StepOutcome, objection},
-    record::Phase,
+    record::{Phase, Request},
 };
 
 /// Timeout for copying the last changes of a cutover: less than the 30 seconds that a login waits.
@@ -94,7 +95,7 @@ impl Job {
         let began = Instant::now();
         let home = AccountHome::Switching(self.record.home.clone());
         self.set_home(home).await?;
-        let outcome = match timeout(limit, self.copy_last_changes(step)).await {
+        let mut outcome = match timeout(limit, self.copy_last_changes(step)).await {
             Ok(outcome) => outcome?,
             Err(_) => Err(format!(
                 "the last changes were not copied within {} seconds",
@@ -115,6 +116,11 @@ impl Job {
         let pause_ms = u64::try_from(pause.as_millis()).unwrap_or(u64::MAX);
         self.service.metrics.add_pause(pause);
         self.save(|record| record.pause_ms = Some(pause_ms)).await?;
+        if objection.is_none()
+            && let Ok(report) = &mut outcome
+        {
+            self.note_separation(report).await?;
+        }
         if outcome.is_ok() {
             self.store_outcome(step, &outcome).await?;
         }
@@ -123,6 +129,32 @@ impl Job {
             info!(%user, here, pause_ms, "cutover or rollback completed");
         }
         Ok(objection)
+    }
+
+    /// Notes the colleagues who stay at a back end, and have no cutover pending.
+    async fn note_separation(&self, report: &mut SyncReport) -> Result<(), JobError> {
+        let mut left = Vec::new();
+        for colleague in &report.colleagues {
+            let account = self.service.directory.account_by_address(colleague).await?;
+            let Some(account) = account.filter(|account| !account.home.is_here()) else {
+                continue;
+            };
+            let record = self.service.table.get(account.id).await?;
+            let follows = record.is_some_and(|it| {
+                it.phase.lives_here() || matches!(it.request, Some(Request::Cutover { .. }))
+            });
+            if !follows {
+                left.push(colleague.to_string());
+            }
+        }
+        if !left.is_empty() {
+            let reason = format!(
+                "shared folders are missing or stale until these accounts are cut over too: {}",
+                left.join(", ")
+            );
+            report.note(SyncItem::FolderList, reason);
+        }
+        Ok(())
     }
 
     async fn copy_last_changes(&mut self, step: Step) -> Result<StepOutcome, JobError> {

@@ -5,12 +5,17 @@ use std::collections::HashMap;
 
 use mailrook_imap_client::AclEntry;
 use mailrook_migrate_mailbox::{Folder, Grantee};
-use mailrook_store_api::namespaces::PUBLIC_FOLDERS;
+use mailrook_store_api::{guest_access::parse_shared_name, namespaces::PUBLIC_FOLDERS};
 use mailrook_types::{Address, Rights, RightsUpdate};
 
 use crate::{
-    SyncError, SyncItem, checkpoint::SharedRights, error::Fault, exceptions::is_within, pass::Pass,
-    plan::readable, remote::imap,
+    SyncError, SyncItem,
+    checkpoint::SharedRights,
+    error::Fault,
+    exceptions::is_within,
+    pass::Pass,
+    plan::{Plan, readable},
+    remote::imap,
 };
 
 /// Cache of directory lookups for the old server's users.
@@ -40,6 +45,27 @@ impl Pass<'_> {
             self.settle(SyncItem::Acl(readable(&sources[at])), result)?;
         }
         Ok(())
+    }
+
+    /// Reports the owners of the shared folders that the user sees, and the user's guests.
+    pub fn list_colleagues(&mut self, plan: &Plan) {
+        for source in &plan.skipped {
+            if let Some(name) = plan.naming.shared_name(&readable(source))
+                && let Some((owner, _)) = parse_shared_name(name.as_str())
+            {
+                self.report.colleagues.insert(owner);
+            }
+        }
+        let links = self.checkpoint.links.iter();
+        for entry in links.flat_map(|link| link.acl.iter().flatten()) {
+            if let Grantee::User(guest) = &entry.grantee {
+                self.report.colleagues.insert(guest.clone());
+            } else {
+                let reason = "folders are shared with `anyone`; after the cutover, users who remain \
+                              at the back end see stale copies";
+                self.report.note(SyncItem::FolderList, reason);
+            }
+        }
     }
 
     pub async fn return_acls(&mut self) -> Result<(), SyncError> {

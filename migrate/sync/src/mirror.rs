@@ -66,6 +66,7 @@ impl Pass<'_> {
             }
         }
         self.mirror_settings(&plan).await?;
+        self.list_colleagues(&plan);
         let linked: HashSet<_> = self
             .checkpoint
             .links

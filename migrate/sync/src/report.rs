@@ -1,7 +1,8 @@
 //! Results of the operations of [`AccountSync`](crate::AccountSync).
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
+use mailrook_types::Address;
 use serde::{Deserialize, Serialize};
 
 use crate::Exceptions;
@@ -38,6 +39,8 @@ pub struct SyncReport {
     pub accepted: Vec<SyncItem>,
     /// Exceptions that apply to the operation.
     pub exceptions: Exceptions,
+    /// Accounts that share folders with this one, in either direction. Only the final delta lists them.
+    pub colleagues: BTreeSet<Address>,
 }
 
 impl SyncReport {

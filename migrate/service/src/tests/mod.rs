@@ -458,6 +458,18 @@ async fn back_end_is_in_use_until_the_migration_ends() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn cutover_names_the_colleagues_who_stay_at_the_back_end() {
+    let (world, _node) = following().await;
+    for (name, home) in [("bob", at_backend()), ("carol", AccountHome::Here)] {
+        let user = Address::parse(&format!("{name}@example.org")).unwrap();
+        add_account(&world.cluster, &user, home).await;
+        world.mail.lock().colleagues.insert(user);
+    }
+    let notes = world.change(CUTOVER).await.notes.concat();
+    assert!(notes.ends_with("cut over too: bob@example.org"), "{notes}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn retained_mail_is_purged_only_by_finish() {
     for action in [ROLLBACK, FINISH] {
         let (world, _node) = following().await;

@@ -61,6 +61,7 @@ pub struct Mail {
     pub steps: Vec<Step>,
     /// Exceptions that the last step was given.
     pub exceptions: Exceptions,
+    pub colleagues: BTreeSet<Address>,
     pub trouble: Option<(Step, Trouble)>,
 }
 
@@ -525,6 +526,7 @@ impl Connection {
         sleep(STEP_TIME).await;
         let mut report = SyncReport {
             exceptions: options.exceptions.clone(),
+            colleagues: node.mail.lock().colleagues.clone(),
             ..SyncReport::default()
         };
         match trouble.map(|(_, trouble)| trouble) {

@@ -99,6 +99,8 @@ async fn scripts_and_subscriptions_follow_a_shared_folder() {
     assert_eq!(local_script(&rig).await, script);
     let findings = format!("{:?}", rig.worker().survey_names().await.unwrap().findings);
     assert!(!findings.contains("namespace set"), "{findings}");
+    let colleagues = complete(rig.worker().final_delta().await).colleagues;
+    assert_eq!(Vec::from_iter(colleagues), survey.colleagues);
 }
 
 #[tokio::test]
