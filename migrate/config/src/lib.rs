@@ -6,6 +6,7 @@
 //! *Architecture Invariant:* this crate only reads files. It runs no program, and knows neither the
 //! server nor the store.
 
+mod alias_commands;
 mod config_dir;
 mod dovecot;
 mod plan;
@@ -46,7 +47,7 @@ pub fn translate(postfix: Option<&Path>, dovecot: Option<&Path>) -> Result<Trans
         // Only the server knows which targets exist, and which aliases are accounts.
         let mut words = vec!["migrate", "aliases"];
         words.extend(options.iter().map(String::as_str));
-        plan.command(Step::Aliases, &words, &[""; 0]);
+        plan.command(Step::AliasImport, &words, &[""; 0]);
     }
     Ok(plan.finish())
 }

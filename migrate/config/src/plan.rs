@@ -12,7 +12,7 @@ use mailrook_config::{Config, DEFAULT_PATH};
 use mailrook_types::Domain;
 use toml::{Table, Value};
 
-use crate::{Note, Site, Translation, config_dir::Setting};
+use crate::{Note, Site, Translation, alias_commands, config_dir::Setting};
 
 /// Advice for Dovecot's LDAP databases and Postfix's LDAP tables.
 pub(crate) const USE_LDAP: &str = "configure [ldap], which syncs accounts, aliases and groups, and checks passwords: see docs/ldap.md";
@@ -36,7 +36,10 @@ pub(crate) enum Step {
     Accounts,
     Homes,
     Namespaces,
+    /// One command for each alias; only in the JSON output.
     Aliases,
+    /// `migrate aliases`; only in the script.
+    AliasImport,
 }
 
 /// Translation in progress.
@@ -198,12 +201,19 @@ impl Plan {
                 reason,
             });
         }
+        let site = std::mem::take(&mut self.site);
+        alias_commands::add(&site, &mut self);
+        let commands_without = |omitted: Step| -> Vec<Vec<String>> {
+            let steps = self.commands.iter().filter(|(step, _)| **step != omitted);
+            steps.flat_map(|(_, commands)| commands.clone()).collect()
+        };
         Translation {
             settings: self.settings.to_string(),
-            commands: self.commands.into_values().flatten().collect(),
+            commands: commands_without(Step::AliasImport),
+            script_commands: commands_without(Step::Aliases),
             not_translated: self.notes,
             not_needed: self.not_needed.into_iter().collect(),
-            site: self.site,
+            site,
         }
     }
 

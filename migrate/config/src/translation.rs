@@ -16,6 +16,9 @@ pub struct Translation {
     pub settings: String,
     /// Commands in the order in which to run them, each as its arguments after `mailrook`.
     pub commands: Vec<Vec<String>>,
+    /// The same, but with `migrate aliases` instead of a command for each alias.
+    #[serde(skip)]
+    pub(crate) script_commands: Vec<Vec<String>>,
     /// Settings and table entries that were not translated, or only in part.
     pub not_translated: Vec<Note>,
     /// Names of the settings that are built in, or meaningless in Mailrook.
@@ -49,7 +52,7 @@ impl Translation {
         );
         script.push_str("\n# Domains, accounts and aliases. The server must be running.\n");
         script.push_str("failed=0\n");
-        for command in &self.commands {
+        for command in &self.script_commands {
             let words: Vec<_> = command.iter().map(|word| shell_quote(word)).collect();
             script.push_str(&format!("mailrook {} || failed=1\n", words.join(" ")));
         }

@@ -38,10 +38,10 @@ fn postfix(main_cf: &str, tables: &[(&str, &str)]) -> Translation {
     translate_files(&[&[("main.cf", &*main_cf), ("master.cf", master_cf)], tables].concat())
 }
 
-/// Returns the commands, except the `migrate aliases` that ends each translation of Postfix.
+/// Returns the script's commands, except the `migrate aliases` that ends each translation of Postfix.
 fn commands(translation: &Translation) -> Vec<String> {
     translation
-        .commands
+        .script_commands
         .iter()
         .map(|words| words.join(" "))
         .filter(|command| !command.starts_with("migrate aliases "))
@@ -430,6 +430,28 @@ fn script_passes_every_word_to_the_command_unchanged() {
     );
     let written = fs::read_to_string(dir.path().join("mailrook-migrated.toml")).unwrap();
     assert_eq!(written, translation.settings);
+}
+
+#[test]
+fn json_commands_list_each_alias_after_its_targets() {
+    let translation = postfix(
+        "virtual_alias_domains = a.test\nvirtual_alias_maps = hash:/etc/postfix/virtual\n",
+        &[(
+            "virtual",
+            "@a.test all@a.test\nall@a.test team@a.test\nteam@a.test ann@a.test\n\
+             ann@a.test ann@a.test ann@home.test\n",
+        )],
+    );
+    let listed = Vec::from_iter(translation.commands.iter().map(|words| words.join(" ")));
+    let expected = [
+        "domain add a.test",
+        "account add --no-password ann@a.test",
+        "account forward set --keep-copy ann@a.test ann@home.test",
+        "alias add team@a.test ann@a.test",
+        "alias add all@a.test team@a.test",
+        "domain catch-all a.test all@a.test",
+    ];
+    assert_eq!(listed, expected);
 }
 
 #[test]
