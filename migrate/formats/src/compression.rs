@@ -80,8 +80,8 @@ pub(crate) fn verify(mut file: &File) -> io::Result<()> {
         let mut content = decompress(Cursor::new(start).chain(file.try_clone()?))?;
         io::copy(&mut content, &mut io::sink()).map_err(|error| {
             io::Error::other(format!(
-                "cannot decompress the file: {error}; restore it from a backup, or decompress it \
-                 yourself and check the result"
+                "cannot decompress the file: {error}; restore it from a backup, or salvage it \
+                 with `zcat < FILE > NEW` (or bzcat, xzcat, zstdcat), and check and import NEW"
             ))
         })?;
     }
