@@ -14,7 +14,7 @@ pub(crate) mod site;
 #[cfg(test)]
 mod tests;
 pub(crate) mod text;
-mod values;
+pub(crate) mod values;
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},

@@ -87,7 +87,7 @@ pub(super) fn proxy_addresses(mut list: &str) -> Vec<&str> {
 }
 
 /// True for a spreadsheet's error value, such as `#N/A` or `#REF!`, in English or German.
-pub(super) fn is_formula_error(cell: &str) -> bool {
+pub(crate) fn is_formula_error(cell: &str) -> bool {
     let names = "#N/A #REF! #VALUE! #NAME? #DIV/0! #NUM! #NULL! #NV #BEZUG! #WERT! #ZAHL!";
     names.split(' ').any(|name| name == cell.trim())
 }

@@ -10,7 +10,7 @@ use mailrook_types::Address;
 
 use crate::{
     CliError,
-    account_import::{self, text},
+    account_import::{self, text, values::is_formula_error},
 };
 
 const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
@@ -44,7 +44,9 @@ fn parse(bytes: &[u8]) -> Result<Vec<MigrationAccount>, String> {
     let text = text::decode(bytes)?.content;
     let is_filler = |line: &str| {
         let line = line.trim_matches(|c: char| c.is_whitespace() || SEPARATORS.contains(&c));
-        line.is_empty() || line.starts_with('#') || line.starts_with("sep=")
+        let first = line.split(SEPARATORS).next().unwrap_or_default();
+        let is_comment = line.starts_with('#') && !is_formula_error(first);
+        line.is_empty() || is_comment || line.starts_with("sep=")
     };
     let mut lines = (1..).zip(text.lines()).filter(|(_, line)| !is_filler(line));
     // Titles may precede the header row, as for `account import`.
@@ -189,6 +191,12 @@ mod tests {
         assert_eq!(parsed(titled), ["a@x.org//pw"]);
         let utf16: Vec<u8> = sheet.encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert_eq!(parsed(&utf16), ["a@x.org/jo/pä,ss"]);
+    }
+
+    #[test]
+    fn a_spreadsheets_error_value_is_not_a_comment() {
+        let file = b"team;address\n#N/A;a@x.org\n# later;b@x.org\n";
+        assert_eq!(parsed(file), ["a@x.org//"]);
     }
 
     #[test]

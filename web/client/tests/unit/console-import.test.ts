@@ -67,3 +67,9 @@ test("a name that looks like a formula is exported as text, and imported unchang
   assert.match(file, /"'=HYPERLINK/);
   assert.equal(firstAccount(file)?.name, name);
 });
+
+test("a row that begins with # and has an address is imported or reported", () => {
+  const { rows } = readAccounts("team;address\n# note\n#N/A;a@x.org\n#Sales;b@x.org\n", "plaintext");
+  const results = rows.map((row) => row.failure ?? row.address);
+  assert.deepEqual(results, ["a@x.org", "the row begins with #, which marks a comment"]);
+});

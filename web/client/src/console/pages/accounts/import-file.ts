@@ -33,6 +33,8 @@ const DISABLED = /^(inactive|disabled|locked|suspended|inaktiv|gesperrt)$/;
 /** A locked hash begins with `!`. */
 const HASH = /^!*(\{[\w.-]+\}|\$[\w-]+\$.*\$)/;
 const HASH_HEADING = /hash|crypt/;
+/** A first cell that begins with `#`, and is not a spreadsheet's error value such as `#N/A` or `#REF!`. */
+const COMMENT = /^#(?!(N\/A|NV|[A-Z/0]+[!?])$)/;
 
 export interface ImportRow {
   /** Number of the row, as a spreadsheet shows it. */
@@ -71,13 +73,15 @@ export function readAccounts(content: string, passwords: "plaintext" | "hash"): 
   const firstRows = new Map<string, number>();
   const rows: ImportRow[] = [];
   for (const [index, cells] of data.entries()) {
-    const isFiller = cells.every((cell) => !cell.trim()) || cells[0]?.trim().startsWith("#");
+    const isComment = COMMENT.test(cells[0]?.trim() ?? "");
+    const isFiller = cells.every((cell) => (isComment ? !cell.includes("@") : !cell.trim()));
     if (index <= header.index || isFiller) continue;
     if (rows.length === IMPORT_ROWS_MAX) throw new Error("The file has over 10,000 rows. Use the command line.");
     const row: ImportRow = { row: index + 1 };
     rows.push(row);
     try {
       if (broken.has(index)) throw new Error("a double quote is not closed, and may hide the following rows");
+      if (isComment) throw new Error("the row begins with #, which marks a comment");
       if (cells.slice(header.titles.length).some((cell) => cell.trim())) {
         throw new Error("the row has more cells than the header");
       }
