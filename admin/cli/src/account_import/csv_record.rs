@@ -2,6 +2,9 @@
 //!
 //! A cell may be a password, so no quote is dropped on a guess. Quotes that do not enclose a whole
 //! cell are part of it, as in the output of `mysql --batch`, and one that is not closed is an error.
+//!
+//! The csv crate is not used: it accepts an unclosed quote, reads `"a"b` as `ab`, and splits
+//! `, "a,b"` in two. It returns no raw cells, so a guard would have to parse the row again.
 
 const UNCLOSED: &str =
     "a double quote is not closed; enclose the whole cell in quotes, and double those within it";
