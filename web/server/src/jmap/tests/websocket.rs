@@ -358,7 +358,7 @@ async fn fragments_of_every_length_form_are_joined() {
 #[tokio::test]
 async fn invalid_and_close_frames_end_the_socket_with_their_status() {
     let site = Site::new().await;
-    let cases: [(&str, &[u8], u16); 11] = [
+    let cases: [(&str, &[u8], u16); 14] = [
         ("unmasked", b"\x81\x00", 1002),
         ("reserved bit", b"\xc1\x80\0\0\0\0", 1002),
         ("reserved opcode", b"\x83\x80\0\0\0\0", 1002),
@@ -368,6 +368,9 @@ async fn invalid_and_close_frames_end_the_socket_with_their_status() {
         ("long ping", b"\x89\xfe\0\x7e\0\0\0\0", 1002),
         ("not UTF-8", b"\x81\x81\0\0\0\0\xff", 1007),
         ("huge", b"\x81\xff\x7f\0\0\0\0\0\0\0\0\0\0\0", 1009),
+        ("half a status", b"\x88\x81\0\0\0\0\x03", 1002),
+        ("reserved status", b"\x88\x82\0\0\0\0\x03\xed", 1002),
+        ("reason not UTF-8", b"\x88\x83\0\0\0\0\x03\xe8\xff", 1007),
         ("close", b"\x88\x80\0\0\0\0", 1000),
         ("close with status", b"\x88\x82\0\0\0\0\x0f\xa0", 4000),
     ];

@@ -3,6 +3,9 @@
 //! tungstenite parses and formats the frame headers. Its own socket is not used, because that
 //! buffers a whole message before its caller sees any of it, and never shrinks its buffers. Here,
 //! an idle socket holds only [`READ_BUFFER_BYTES`].
+//!
+//! A wrapper cannot fix that. The socket allocates a frame's announced length before the payload
+//! arrives, and replacing it between messages would lose the input that it has read ahead.
 
 use std::{
     io::{self, Cursor},
@@ -42,6 +45,8 @@ pub(super) struct Closing(pub(super) CloseCode, pub(super) &'static str);
 
 pub(super) const LOST: Closing = Closing(CloseCode::Away, "the connection has failed");
 const INVALID: Closing = Closing(CloseCode::Protocol, "invalid frame");
+/// RFC 6455 §8.1.
+const NOT_UTF8: Closing = Closing(CloseCode::Invalid, "text must be UTF-8");
 
 /// Message or control frame from the client.
 pub(super) enum Incoming {
@@ -204,7 +209,7 @@ impl FrameReader {
             } else if std::str::from_utf8(message.as_ref()).is_ok() {
                 return Ok(Incoming::Text(message));
             } else {
-                return Err(Closing(CloseCode::Invalid, "a text message must be UTF-8"));
+                return Err(NOT_UTF8);
             }
         }
     }
@@ -258,8 +263,10 @@ impl FrameReader {
             Control::Close => {
                 let (code, reason) = payload.split_first_chunk::<2>().ok_or(INVALID)?;
                 let code = CloseCode::from(u16::from_be_bytes(*code));
-                let is_valid = code.is_allowed() && std::str::from_utf8(reason).is_ok();
-                is_valid.then_some(Incoming::Close(code)).ok_or(INVALID)
+                std::str::from_utf8(reason).map_err(|_| NOT_UTF8)?;
+                code.is_allowed()
+                    .then_some(Incoming::Close(code))
+                    .ok_or(INVALID)
             }
             Control::Reserved(_) => Err(INVALID),
         }
