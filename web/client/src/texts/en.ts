@@ -387,6 +387,7 @@ export const en = {
   displayName: "Your name, as colleagues see it",
   identities: "Sender and signature",
   name: "Name",
+  teamIdentityHint: "For a team address, changes apply to all members.",
   signature: "Signature",
   passwordChanged: "Password changed. Other browsers have been signed out.",
   currentPassword: "Current password",

@@ -18,6 +18,7 @@ function signaturesOf({ html, text }: SentText): Pick<Identity, "textSignature" 
 
 export function IdentityForm({ identity }: { identity: Identity }) {
   const app = useApp();
+  const isShared = app.shared.stores.value.some(({ connection }) => connection.accountName === identity.email);
   const name = useSignal(identity.name);
   /** Null until the signature is edited, so that one from another client is not rewritten. */
   const signature = useRef<SentText | null>(null);
@@ -62,6 +63,7 @@ export function IdentityForm({ identity }: { identity: Identity }) {
   return (
     <form class="identity" onSubmit={onSubmit}>
       <p class="muted">{identity.email}</p>
+      {isShared && <p class="muted">{t("teamIdentityHint")}</p>}
       <label>
         {t("name")}
         <input
