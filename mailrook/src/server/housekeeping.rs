@@ -56,6 +56,12 @@ pub(super) fn start(
         |(running, client)| Box::pin(remove_expired(running, client)),
     );
     jobs.spawn_periodic(
+        "table-index",
+        Schedule::every(EVERY),
+        client.clone(),
+        |client| Box::pin(async move { client.index_tables().await.map(drop) }),
+    );
+    jobs.spawn_periodic(
         "quarantine-check",
         Schedule::every(EVERY),
         Arc::clone(running),

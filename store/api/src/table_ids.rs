@@ -105,6 +105,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn unindexed_tables_never_change() {
+        let ids = (0..=u16::MAX).map(SharedTableId);
+        let unindexed: Vec<_> = ids.filter(|id| !id.is_indexed()).collect();
+        assert_eq!(
+            unindexed,
+            [
+                TRANSMISSIONS,
+                GREYLIST,
+                REPUTATION,
+                RATES,
+                BAYES,
+                TRACE_SEGMENTS
+            ]
+        );
+    }
+
+    #[test]
     fn duplicate_id_is_detected() {
         assert!(!ascend(&[GREYLIST, RATES, RATES]));
         assert!(!ascend(&[GREYLIST, RATES, GREYLIST]));

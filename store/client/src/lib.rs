@@ -40,6 +40,7 @@ mod sieve;
 mod slot_map;
 mod stalled_calls;
 mod store_service;
+mod table_index;
 mod transactions;
 mod transmission_time;
 mod unrecorded_moves;

@@ -26,8 +26,8 @@ use crate::{
     group_client::{internal, one_result_each},
 };
 
-/// Number of shards that a range scan queries concurrently. Each answers with up to 4 MiB.
-const SHARDS_AT_ONCE: usize = 8;
+/// Number of shards that a scan queries concurrently. Each answers with up to 4 MiB.
+const SHARDS_AT_ONCE: usize = 16;
 
 /// Number of entries per prefix scan. Even a page of maximum-size entries fits in the 8 MiB limit
 /// of a message between nodes.
@@ -160,17 +160,20 @@ impl StoreClient {
         prefix: &[u8],
         limit: u32,
     ) -> Result<Option<Vec<KeyValue>>, StoreError> {
-        let mut found = Vec::new();
+        let call = shard_query::table_scan(table, prefix.to_vec(), None, limit);
+        let mut queries = Vec::new();
         for shard in slots.shards() {
-            let room = remaining_limit(limit, &found);
-            if room == 0 {
-                break;
-            }
-            let call = shard_query::table_scan(table, prefix.to_vec(), None, room);
-            let Ok(entries) = self.inner.groups.read_shard(shard, &call).await? else {
+            queries.push(self.inner.groups.read_shard(shard, &call).boxed());
+        }
+        let mut answers = stream::iter(queries).buffered(SHARDS_AT_ONCE).boxed();
+        let mut found = Vec::new();
+        while let Some(answer) = answers.try_next().await? {
+            let Ok(entries) = answer else {
                 return Ok(None);
             };
-            found.extend(entries.into_iter().map(|(_, key, value)| (key, value)));
+            if fill(&mut found, entries, limit) {
+                break;
+            }
         }
         Ok(Some(found))
     }
@@ -187,15 +190,17 @@ impl StoreClient {
         limit: u32,
         found: &mut Vec<KeyValue>,
     ) -> Result<Vec<u16>, StoreError> {
-        let mut left = Vec::new();
+        let mut queries = Vec::new();
         for (shard, slots) in slots_by_shard(slots, wanted) {
-            let room = remaining_limit(limit, found);
-            if room == 0 {
+            let call = shard_query::table_scan_slots(table, prefix.to_vec(), slots, None, limit);
+            queries.push(async move { self.inner.groups.read_shard(shard, &call).await }.boxed());
+        }
+        let mut answers = stream::iter(queries).buffered(SHARDS_AT_ONCE).boxed();
+        let mut left = Vec::new();
+        while let Some((entries, elsewhere)) = answers.try_next().await? {
+            if fill(found, entries, limit) {
                 return Ok(Vec::new());
             }
-            let call = shard_query::table_scan_slots(table, prefix.to_vec(), slots, None, room);
-            let (entries, elsewhere) = self.inner.groups.read_shard(shard, &call).await?;
-            found.extend(entries.into_iter().map(|(_, key, value)| (key, value)));
             left.extend(elsewhere);
         }
         Ok(left)
@@ -322,8 +327,11 @@ fn check_entry_size((_, key, op): &TableUpdate) -> Result<(), StoreError> {
     Ok(())
 }
 
-fn remaining_limit(limit: u32, found: &[KeyValue]) -> u32 {
-    limit.saturating_sub(u32::try_from(found.len()).unwrap_or(u32::MAX))
+/// Appends a shard's entries up to the limit. Returns true if that is reached.
+fn fill(found: &mut Vec<KeyValue>, entries: Vec<(u16, Vec<u8>, Vec<u8>)>, limit: u32) -> bool {
+    found.extend(entries.into_iter().map(|(_, key, value)| (key, value)));
+    found.truncate(limit as usize);
+    found.len() == limit as usize
 }
 
 impl SharedTables for StoreClient {

@@ -19,6 +19,7 @@ use crate::{
     record::{DeduplicationRecord, MaildropLockRecord, PRESENT, ReplyCacheRecord, ShardRecord},
     reply_cache,
     scan::scan,
+    table_index,
     transaction::{AccountEdit, ShardTransaction},
 };
 
@@ -171,8 +172,7 @@ fn expire(tx: &mut ShardTransaction<'_>, expiring: &ExpiringEntry) -> Result<u32
         },
         ExpiringEntry::Upload(upload) => body::drop_upload(tx.view, *upload),
         ExpiringEntry::Entry(slot, table, entry) => {
-            tx.view
-                .delete(KeySpace::Index, key::table_entry(*slot, *table, entry));
+            table_index::delete_entry(tx.view, *slot, *table, entry);
             Ok(0)
         }
         ExpiringEntry::TableCachedReplies(client, sequence) => {

@@ -59,6 +59,8 @@
 //! | Index | `31` client sequence | cached replies to table changes |
 //! | Index | `32` slot | state of the slot after its last move; missing if it never moved |
 //! | Index | `33` | number and digest of the slot records |
+//! | Index | `34` table key | index of the table entries, across slots |
+//! | Index | `35` | progress of building that index; missing if there is none |
 //! | Index | `40` time kind … | expiry queue: entries to look at when log time reaches this time |
 //! | Index | `41` account mailbox | purge queue: mailboxes with data to purge |
 //! | Index | `42` account round … | note that this key of a moving account has changed in this copy round |
@@ -86,6 +88,8 @@ pub(crate) const TABLE: u8 = 0x30;
 pub(crate) const TABLE_CACHED_REPLIES: u8 = 0x31;
 pub(crate) const SLOT: u8 = 0x32;
 const SLOTS: u8 = 0x33;
+pub(crate) const TABLE_INDEX: u8 = 0x34;
+pub(crate) const TABLE_INDEX_PROGRESS: u8 = 0x35;
 pub(crate) const EXPIRY: u8 = 0x40;
 pub(crate) const PURGE_QUEUE: u8 = 0x41;
 pub(crate) const MOVE_CHANGES: u8 = 0x42;
@@ -416,6 +420,14 @@ pub(crate) fn part(digest: &[u8]) -> Vec<u8> {
 pub(crate) fn table_entry(slot: u16, table: SharedTableId, key: &[u8]) -> Vec<u8> {
     KeyBuilder::new(TABLE)
         .with(&slot.to_be_bytes())
+        .with(&table.0.to_be_bytes())
+        .with(key)
+        .0
+}
+
+/// Key of an entry in the table index.
+pub(crate) fn table_index(table: SharedTableId, key: &[u8]) -> Vec<u8> {
+    KeyBuilder::new(TABLE_INDEX)
         .with(&table.0.to_be_bytes())
         .with(key)
         .0

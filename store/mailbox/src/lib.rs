@@ -41,6 +41,7 @@ mod scan;
 mod sieve_records;
 mod state_machine;
 mod stored_chunk;
+mod table_index;
 mod table_slots;
 #[cfg(test)]
 mod testing;
@@ -67,3 +68,4 @@ pub use replay::{
 };
 pub use state_machine::ShardStateMachine;
 pub use stored_chunk::chunk_part_keys;
+pub use table_index::has_table_index;

@@ -224,6 +224,7 @@ impl AccountReplay {
             // These matter only for a later command of the account.
             ShardCommand::Upload(_) | ShardCommand::Confirm(_) => false,
             ShardCommand::Table(_)
+            | ShardCommand::IndexTables
             | ShardCommand::Tick
             | ShardCommand::RewindTime { .. }
             | ShardCommand::MoveSlots(_)

@@ -16,6 +16,7 @@ use crate::{
     limits::{SLOT_BYTES_MAX, SLOT_ENTRIES_MAX},
     record::{SharedTableRecord, SlotRecord, SlotRecordsGuard, SlotState},
     scan::{scan, scan_prefix},
+    table_index,
     transaction::WriteView,
 };
 
@@ -150,7 +151,7 @@ pub(crate) fn remove_entries(
         ControlFlow::Continue(())
     })?;
     for (table, key, expires_ms) in found {
-        view.delete(KeySpace::Index, key::table_entry(slot, table, &key));
+        table_index::delete_entry(view, slot, table, &key);
         if let Some(at) = expires_ms {
             let expiring = ExpiringEntry::Entry(slot, table, key);
             view.delete(KeySpace::Index, key::expiry(at, &expiring));

@@ -76,6 +76,9 @@ pub enum ShardCommand {
         /// Set only by [`ShardCommand::into_salvage`].
         is_salvage: bool,
     },
+    /// Adds a batch of existing table entries to the index by key, which is maintained from the
+    /// first such command on. Since [`LEVEL_TABLE_INDEX`].
+    IndexTables,
 }
 
 impl ShardCommand {
@@ -177,6 +180,7 @@ impl ShardCommand {
             | ShardCommand::DeliverWithSieve { .. }
             | ShardCommand::Upload(_)
             | ShardCommand::MoveSlots(_)
+            | ShardCommand::IndexTables
             | ShardCommand::SkipNumbers => false,
             // Nothing expires while the log time is ahead.
             ShardCommand::RewindTime { .. } => true,
@@ -494,6 +498,9 @@ pub const LEVEL_KEYWORD_RECLAIM: u32 = 13;
 
 /// Feature level since which [`ShardQuery::KeywordCandidates`](crate::ShardQuery::KeywordCandidates) exists.
 pub const LEVEL_KEYWORD_SEARCH: u32 = 13;
+
+/// Feature level since which [`ShardCommand::IndexTables`] exists.
+pub const LEVEL_TABLE_INDEX: u32 = 14;
 
 /// Feature level since which [`ShardQuery::TableRange`](crate::ShardQuery::TableRange) exists.
 pub const LEVEL_TABLE_RANGES: u32 = 13;

@@ -50,9 +50,9 @@ pub use command::{
     AccountAdminOperation, AccountCommand, AccountOperation, AnnotationUpdate, AppendBatch,
     BodyChunk, BodyChunkCodec, BodySource, LEVEL_KEYWORD_RECLAIM, LEVEL_KEYWORD_SEARCH,
     LEVEL_LATE_TRANSMISSIONS, LEVEL_RESTORE, LEVEL_SHARING, LEVEL_SHORT_READS, LEVEL_SPECIAL_USE,
-    LEVEL_TABLE_RANGES, LEVEL_TIME_REWIND, LEVEL_TRASH_ROOM, LEVEL_UNDELETE, MailboxRef,
-    NewMailbox, NewMessage, NewMessageBody, QuotaLimit, ReplacementMessage, RestoredNumbers,
-    SERVER_MAILBOX_ID, ShardCommand, UploadChunkCommand,
+    LEVEL_TABLE_INDEX, LEVEL_TABLE_RANGES, LEVEL_TIME_REWIND, LEVEL_TRASH_ROOM, LEVEL_UNDELETE,
+    MailboxRef, NewMailbox, NewMessage, NewMessageBody, QuotaLimit, ReplacementMessage,
+    RestoredNumbers, SERVER_MAILBOX_ID, ShardCommand, UploadChunkCommand,
 };
 pub use contacts::{
     CardId, CardOutcome, CardWrite, ContactsChanged, ContactsOperation, ContactsPage,

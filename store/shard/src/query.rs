@@ -119,8 +119,8 @@ pub enum ShardQuery {
         key: Vec<u8>,
     },
     /// Entries of a table whose keys start with `prefix`, ascending within each slot. The order of
-    /// the slots is not specified. Answered by [`ShardAnswer::TableEntries`] with at most `limit`
-    /// entries after `after`.
+    /// entries in different slots changes once, when the shard completes its table index. Answered
+    /// by [`ShardAnswer::TableEntries`] with at most `limit` entries after `after`.
     TableScan {
         /// Table to scan.
         table: SharedTableId,

@@ -21,6 +21,13 @@ impl SharedTableId {
     pub const LDAP_PASSWORDS: SharedTableId = SharedTableId(35);
     /// OpenID Connect sign-ins.
     pub const OIDC_SIGN_INS: SharedTableId = SharedTableId(36);
+
+    /// False for the tables that are written for most messages and read only by key: transmissions,
+    /// greylist, reputation, rates, spam tokens and trace segments. A scan of one costs a seek per
+    /// slot. The list is part of the stored format.
+    pub const fn is_indexed(self) -> bool {
+        !matches!(self.0, 1 | 2 | 3 | 5 | 6 | 22)
+    }
 }
 
 /// Changes of table entries in the slots of one shard, applied atomically and exactly once: a retry

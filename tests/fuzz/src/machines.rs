@@ -274,6 +274,7 @@ fn shard_command(choices: &mut Choices<'_>, now: i64, n: u64) -> ShardCommand {
                 .collect(),
         }),
         15 => ShardCommand::MoveSlots(slots(choices, now)),
+        16 if choices.below(4) == 0 => ShardCommand::IndexTables,
         16 if choices.below(8) == 0 => ShardCommand::SkipNumbers,
         16 if choices.below(8) == 0 => {
             let from = choices.size() as i64;

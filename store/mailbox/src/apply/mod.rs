@@ -44,6 +44,7 @@ use crate::{
     mailbox_names, purge,
     record::{AccountStatus, CachedReply},
     reply_cache::{self, OperationLookup},
+    table_index,
     transaction::{AccountEdit, HandlerResult, ShardTransaction, WriteView, split_refusal},
     transmission::TransmissionTime,
 };
@@ -105,6 +106,10 @@ pub(crate) fn apply(
             // One for each entry, and one for the cached reply.
             expiry_units += 2 * (command.ops.len() as u32).saturating_add(1);
             ShardReply::Table(table::apply(&mut tx, command)?)
+        }
+        ShardCommand::IndexTables => {
+            table_index::backfill(tx.view)?;
+            ShardReply::Done
         }
         ShardCommand::Tick => {
             purged_messages = PURGED_MESSAGES_PER_TICK;

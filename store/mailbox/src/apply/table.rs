@@ -11,7 +11,7 @@ use crate::{
     key::{self, ExpiringEntry},
     record::{CachedReply, PRESENT, SharedTableRecord},
     reply_cache::{self, OperationLookup},
-    slot_of_table_key, table_slots,
+    slot_of_table_key, table_index, table_slots,
     transaction::{ShardTransaction, WriteView},
 };
 
@@ -167,6 +167,8 @@ struct TableEntryEdit {
     stored: Option<SharedTableRecord>,
     /// Current record; `None` once it has expired.
     live: Option<SharedTableRecord>,
+    /// True if writing the entry has to add it to the table index.
+    needs_index_key: bool,
 }
 
 impl TableEntryEdit {
@@ -186,6 +188,8 @@ impl TableEntryEdit {
             slot,
             table,
             key: key.to_vec(),
+            needs_index_key: stored.is_none()
+                && table_index::is_maintained(view.as_read_view(), table)?,
             stored,
             live,
         })
@@ -220,11 +224,18 @@ impl TableEntryEdit {
         let ExpiringEntry::Entry(slot, table, key) = expiring else {
             return;
         };
-        let key = key::table_entry(slot, table, &key);
-        match live {
-            Some(record) => view.put(KeySpace::Index, key, record.encode()),
-            None => view.delete(KeySpace::Index, key),
+        let Some(record) = live else {
+            table_index::delete_entry(view, slot, table, &key);
+            return;
+        };
+        if self.needs_index_key {
+            table_index::insert(view, table, &key);
         }
+        view.put(
+            KeySpace::Index,
+            key::table_entry(slot, table, &key),
+            record.encode(),
+        );
     }
 }
 

@@ -16,6 +16,7 @@ use crate::{
     },
     scan::{KeyValue, all_key_values, scan},
     slot_of_table_key, stored_chunk,
+    table_index::IndexProgress,
 };
 
 pub(super) fn check(check: &mut InvariantCheck<'_>) -> Result<(), KvError> {
@@ -175,6 +176,9 @@ fn check_slots(check: &mut InvariantCheck<'_>) -> Result<BTreeSet<u16>, KvError>
 }
 
 fn check_tables(check: &mut InvariantCheck<'_>, gone: &BTreeSet<u16>) -> Result<(), KvError> {
+    let progress = IndexProgress::read(check.view)?;
+    let indexed = all_key_values(check.view, KeySpace::Index, &[key::TABLE_INDEX])?;
+    let mut indexed: BTreeSet<Vec<u8>> = indexed.into_iter().map(|(key, _)| key).collect();
     for (key, value) in all_key_values(check.view, KeySpace::Index, &[key::TABLE])? {
         let (slot, table, entry) =
             parse_table_entry(&key).ok_or(Damage("a cluster-wide table key is truncated"))?;
@@ -184,6 +188,15 @@ fn check_tables(check: &mut InvariantCheck<'_>, gone: &BTreeSet<u16>) -> Result<
         check.expect(!gone.contains(&slot), || {
             format!("an entry of {table:?} was left in slot {slot}, which has moved away")
         });
+        if let Some(progress) = &progress
+            && table.is_indexed()
+        {
+            let is_indexed = indexed.remove(&key::table_index(table, entry));
+            let is_pending = progress.next.as_ref().is_some_and(|next| key >= *next);
+            check.expect(is_indexed || is_pending, || {
+                format!("an entry of {table:?} is missing from the table index")
+            });
+        }
         if let Some(expires_ms) = SharedTableRecord::decode(&value)?.expires_ms {
             check.expect_queued(
                 expires_ms,
@@ -191,5 +204,8 @@ fn check_tables(check: &mut InvariantCheck<'_>, gone: &BTreeSet<u16>) -> Result<
             );
         }
     }
+    check.expect(indexed.is_empty(), || {
+        format!("{} keys of the table index have no entry", indexed.len())
+    });
     Ok(())
 }

@@ -9,13 +9,13 @@ use crate::{
     field_reader::Damage,
     key::{self, parse_table_entry},
     record::SharedTableRecord,
-    scan::skip_scan,
-    table_slots,
+    scan::{continue_if, skip_scan},
+    table_index, table_slots,
 };
 
-/// Returns the last entries of `keys` in those of `slots` that are on this shard. The scan of a
-/// slot stops at the first key that sorts too low for the page, so a large table costs about one
-/// seek per slot.
+/// Returns the last entries of `keys` in those of `slots` that are on this shard. Without the table
+/// index, this costs about one seek per slot: the scan of a slot stops at the first key that sorts
+/// too low for the page.
 pub(super) fn last_entries(
     view: &dyn ReadView,
     now: i64,
@@ -29,7 +29,16 @@ pub(super) fn last_entries(
         slots.iter().partition(|slot| away.contains(slot));
     let end_in = |slot: &u16| key::table_entry(*slot, table, &keys.end);
     let mut page = TablePageBuilder::new(limit);
-    if let Some(end) = here.last().map(end_in) {
+    if table_index::covers(view, table)? {
+        let [start, end] = [&keys.start, &keys.end].map(|key| key::table_index(table, key));
+        let (range, direction) = ((&start[..], &end[..]), ScanDirection::Backward);
+        table_index::scan(view, now, table, range, direction, |slot, key, value| {
+            if here.contains(&slot) {
+                page.add(key.to_vec(), value);
+            }
+            continue_if(page.accepts(key))
+        })?;
+    } else if let Some(end) = here.last().map(end_in) {
         let (range, direction) = ((&[key::TABLE][..], &end[..]), ScanDirection::Backward);
         skip_scan(view, KeySpace::Index, range, direction, |stored, value| {
             let (slot, found_table, key) =

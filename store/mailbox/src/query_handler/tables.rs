@@ -10,8 +10,8 @@ use crate::{
     key::{self, parse_table_entry},
     limits::TABLE_SLOTS,
     record::SharedTableRecord,
-    scan::skip_scan,
-    slot_of_table_key, table_slots,
+    scan::{continue_if, skip_scan},
+    slot_of_table_key, table_index, table_slots,
 };
 
 /// Returns the value of an entry, unless it has expired.
@@ -37,7 +37,8 @@ pub(super) fn get(
 /// Slot, key and value of an entry.
 type TableEntry = (u16, Vec<u8>, Vec<u8>);
 
-/// Scan of a table over several slots. It jumps from one slot with entries to the next.
+/// Scan of a table over several slots. Without the table index, it jumps from one slot with entries
+/// to the next.
 pub(super) struct TableScan<'a> {
     table: SharedTableId,
     prefix: &'a [u8],
@@ -94,6 +95,43 @@ impl<'a> TableScan<'a> {
         now: i64,
         after: Option<&(u16, Vec<u8>)>,
     ) -> Result<Vec<TableEntry>, KvError> {
+        match self.limit {
+            0 => Ok(Vec::new()),
+            _ if table_index::covers(view, self.table)? => self.by_index(view, now, after),
+            _ => self.by_slot(view, now, after),
+        }
+    }
+
+    fn by_index(
+        &self,
+        view: &dyn ReadView,
+        now: i64,
+        after: Option<&(u16, Vec<u8>)>,
+    ) -> Result<Vec<TableEntry>, KvError> {
+        let (table, mut found) = (self.table, Vec::new());
+        let mut start = key::table_index(table, self.prefix);
+        let end = prefix_end(&start);
+        if let Some((_, key)) = after {
+            let mut after = key::table_index(table, key);
+            after.push(0);
+            start = start.max(after);
+        }
+        let (range, direction) = ((&start[..], &end[..]), ScanDirection::Forward);
+        table_index::scan(view, now, table, range, direction, |slot, key, value| {
+            if self.includes_slot(slot) {
+                found.push((slot, key.to_vec(), value));
+            }
+            continue_if(found.len() < self.limit as usize)
+        })?;
+        Ok(found)
+    }
+
+    fn by_slot(
+        &self,
+        view: &dyn ReadView,
+        now: i64,
+        after: Option<&(u16, Vec<u8>)>,
+    ) -> Result<Vec<TableEntry>, KvError> {
         let mut found = Vec::new();
         let start = match after {
             None => self.next_slot_start(0),
@@ -104,9 +142,7 @@ impl<'a> TableScan<'a> {
             }
             Some((slot, _)) => self.next_slot_start(*slot),
         };
-        if let Some(start) = start
-            && self.limit > 0
-        {
+        if let Some(start) = start {
             let end = prefix_end(&[key::TABLE]);
             let (range, direction) = ((&start[..], &end[..]), ScanDirection::Forward);
             skip_scan(view, KeySpace::Index, range, direction, |stored, value| {

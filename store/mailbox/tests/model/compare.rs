@@ -547,6 +547,8 @@ fn scan_slots(
         };
         assert_eq!(elsewhere, not_here);
         if entries.is_empty() {
+            // Only the order within a slot is specified.
+            found.sort_by_key(|(slot, _, _)| *slot);
             return found;
         }
         found.extend(entries);
@@ -606,6 +608,8 @@ fn scan(
             other => panic!("not a scan: {other:?}"),
         };
         if entries.is_empty() {
+            // Only the order within a slot is specified.
+            found.sort_by_key(|(slot, _, _)| *slot);
             return Some(found);
         }
         found.extend(entries);

@@ -173,7 +173,7 @@ impl Cluster {
             ShardCommand::MaildropLock(of) => self.send(of.account, command, |reply| {
                 *reply == ShardReply::Maildrop(Err(CommandRefusal::AccountNotHere))
             }),
-            ShardCommand::Tick => {
+            ShardCommand::Tick | ShardCommand::IndexTables => {
                 self.apply(0, command);
                 self.apply(1, command)
             }
@@ -494,7 +494,10 @@ fn fit(mut command: ShardCommand) -> Option<ShardCommand> {
         | ShardCommand::DeliverTransmission {
             delivery: deliver, ..
         } => inline(&mut deliver.body),
-        ShardCommand::Confirm(_) | ShardCommand::Tick | ShardCommand::MaildropLock(_) => {}
+        ShardCommand::Confirm(_)
+        | ShardCommand::Tick
+        | ShardCommand::IndexTables
+        | ShardCommand::MaildropLock(_) => {}
         _ => return None,
     }
     Some(command)

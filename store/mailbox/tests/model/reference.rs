@@ -70,7 +70,7 @@ impl Reference {
                 ShardReply::Done
             }
             ShardCommand::Table(command) => ShardReply::Table(self.table(command)),
-            ShardCommand::Tick => ShardReply::Done,
+            ShardCommand::Tick | ShardCommand::IndexTables => ShardReply::Done,
             ShardCommand::MoveSlots(command) => ShardReply::Slots(self.step(command)),
             ShardCommand::MaildropLock(command) => {
                 let account = self.accounts.get_mut(&command.account.0);

@@ -67,6 +67,12 @@ calls! {
         ShardReply::Table(outcome) => outcome,
     }
 
+    /// Adds a batch of table entries to the index by key.
+    pub fn index_tables() -> () {
+        ShardCommand::IndexTables;
+        ShardReply::Done => (),
+    }
+
     /// Executes a step of a slot move.
     pub fn move_slots(command: SlotMoveCommand) -> Result<SlotMoveReply, CommandRefusal> {
         ShardCommand::MoveSlots(command);

@@ -1,8 +1,16 @@
 //! Key ranges of the cluster-wide tables are read alike at every feature level.
 
-use mailrook_mailbox::{LEVEL_TABLE_RANGES, SharedTableId, SharedTableOp};
+use std::sync::{
+    Arc,
+    atomic::{AtomicU32, Ordering},
+};
+
+use futures::{FutureExt, future::BoxFuture};
+use mailrook_cluster::{ConsensusGroup, GroupError};
+use mailrook_mailbox::{LEVEL_TABLE_INDEX, LEVEL_TABLE_RANGES, SharedTableId, SharedTableOp};
 use mailrook_store_api::SharedTables;
 use mailrook_store_client::StoreClientOptions;
+use mailrook_types::ShardId;
 
 use crate::client::rig::{Meddler, meddled_client, open, raise_level};
 
@@ -14,8 +22,12 @@ impl Meddler for Unchanged {}
 async fn pages_list_a_range_of_two_shards_in_descending_order() {
     let dir = tempfile::tempdir().unwrap();
     let node = open(dir.path()).await;
-    let table = SharedTableId(1);
-    for level in [LEVEL_TABLE_RANGES - 1, LEVEL_TABLE_RANGES] {
+    let table = SharedTableId(23);
+    for level in [
+        LEVEL_TABLE_RANGES - 1,
+        LEVEL_TABLE_RANGES,
+        LEVEL_TABLE_INDEX,
+    ] {
         let client = meddled_client(&node, StoreClientOptions::default(), || Unchanged).await;
         raise_level(&client, level).await;
         let put = |number: u8| {
@@ -27,6 +39,13 @@ async fn pages_list_a_range_of_two_shards_in_descending_order() {
             )
         };
         client.update((0..100).map(put).collect()).await.unwrap();
+        let commands = client.index_tables().await.unwrap();
+        assert_eq!(commands > 0, level == LEVEL_TABLE_INDEX);
+        assert_eq!(client.index_tables().await.unwrap(), 0);
+        for limit in [0, 70, 200] {
+            let found = client.scan(table, vec![b'k'], limit).await.unwrap();
+            assert_eq!(found.len(), limit.min(100) as usize, "level {level}");
+        }
         let (mut listed, mut unread_end) = (Vec::new(), Some(vec![b'k', 90]));
         while let Some(end) = unread_end {
             let page = client.scan_descending(table, vec![b'k', 5]..end, 30);
@@ -36,6 +55,42 @@ async fn pages_list_a_range_of_two_shards_in_descending_order() {
             listed.extend(page.entries.into_iter().flat_map(|(_, value)| value));
         }
         assert_eq!(listed, Vec::from_iter((5..90).rev()), "level {level}");
+    }
+    node.shutdown().await;
+}
+
+/// Never answers a read of a shard, and sets the shard's bit.
+struct Silent(Arc<AtomicU32>);
+
+impl Meddler for Silent {
+    fn read_barrier<'a>(
+        &'a self,
+        group: &'a dyn ConsensusGroup,
+    ) -> BoxFuture<'a, Result<(), GroupError>> {
+        if group.shard() == ShardId::META {
+            return group.read_barrier();
+        }
+        self.0.fetch_or(1 << group.shard().0, Ordering::SeqCst);
+        std::future::pending().boxed()
+    }
+}
+
+#[tokio::test]
+async fn scan_queries_all_shards_before_one_answers() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = open(dir.path()).await;
+    let queried = Arc::new(AtomicU32::new(0));
+    let silent = || Silent(Arc::clone(&queried));
+    let client = meddled_client(&node, StoreClientOptions::default(), silent).await;
+    let both_queried = async {
+        while queried.load(Ordering::SeqCst).count_ones() < 2 {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = both_queried => {}
+        ended = client.scan(SharedTableId(23), Vec::new(), 9) => panic!("{ended:?}"),
     }
     node.shutdown().await;
 }
