@@ -6,6 +6,7 @@
 //! compare-and-set, replicas are created and dropped only in accordance with the current record,
 //! and membership changes go through the group's Raft log.
 
+mod move_limits;
 mod movers;
 mod registration;
 mod replicas;

@@ -59,8 +59,8 @@ pub use placement_input::{
     NodePlacementState, PlacementGroup, PlacementInput, PlacementLearner, PlacementNode,
 };
 pub use plan::{
-    ACTIONS_MAX, LEADER_TRANSFERS_MAX, LEARNERS_SYNCING_MAX, LEARNERS_SYNCING_PER_NODE_MAX, plan,
+    ACTIONS_MAX, LEADER_TRANSFERS_MAX, LEARNERS_SYNCING_PER_NODE_MAX,
+    LEARNERS_SYNCING_PER_SENDER_MAX, plan,
 };
-pub use replica_balance::REPLICA_MOVES_MAX;
 pub use slot_balance::{PlannedSlotMove, count_misplaced_slots, plan_slot_move};
 pub use status::{StuckReplica, UnderReplicatedGroup, stuck_replicas, under_replicated_groups};

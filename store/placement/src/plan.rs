@@ -19,8 +19,9 @@ use crate::{
 pub const ACTIONS_MAX: usize = 8;
 /// Maximum number of leadership transfers per plan. Each briefly delays requests to its group.
 pub const LEADER_TRANSFERS_MAX: usize = 4;
-/// Maximum number of learners that catch up concurrently.
-pub const LEARNERS_SYNCING_MAX: usize = 6;
+/// Maximum number of learners that catch up concurrently from one node, the leader of their groups.
+/// They share that node's rate limit.
+pub const LEARNERS_SYNCING_PER_SENDER_MAX: u32 = 6;
 /// Maximum number of learners that catch up concurrently on one node, which also has to serve mail.
 pub const LEARNERS_SYNCING_PER_NODE_MAX: u32 = 2;
 
@@ -117,25 +118,18 @@ fn next_steps(
 /// Returns the remaining budget for learner catch-up. Learners that cannot catch up now are not
 /// counted, so that they do not block others.
 fn learner_sync_budget(cluster: &ClusterIndex<'_>) -> LearnerSyncBudget {
-    let led = cluster
-        .groups
-        .values()
-        .filter(|group| group.leader.is_some());
-    let learners = led.flat_map(|group| &group.learners);
-    let filling =
-        learners.filter(|learner| !learner.caught_up && cluster.is_reachable(learner.node));
-    let mut on_node = CountsByNode::new();
-    for learner in filling {
-        *on_node.entry(learner.node).or_default() += 1;
+    let mut budget = LearnerSyncBudget::default();
+    for group in cluster.groups.values() {
+        let Some(leader) = group.leader else {
+            continue;
+        };
+        for learner in &group.learners {
+            if !learner.caught_up && cluster.is_reachable(learner.node) {
+                budget.count(leader, learner.node);
+            }
+        }
     }
-    let under_way: u32 = on_node.values().sum();
-    LearnerSyncBudget {
-        remaining: LEARNERS_SYNCING_MAX
-            .saturating_sub(usize::try_from(under_way).unwrap_or(LEARNERS_SYNCING_MAX)),
-        on_node,
-        on_node_max: LEARNERS_SYNCING_PER_NODE_MAX,
-        planned_replicas: CountsByNode::new(),
-    }
+    budget
 }
 
 /// Plans the creation of a new group on the node with the fewest replicas.

@@ -9,13 +9,13 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use mailrook_types::{NodeId, ShardId};
 
 use crate::{
-    PlacementGroup,
+    LEARNERS_SYNCING_PER_NODE_MAX, PlacementGroup,
     cluster_index::{ClusterIndex, CountsByNode, count_of},
     target::TargetPlacement,
 };
 
-/// Maximum number of concurrent replica moves.
-pub const REPLICA_MOVES_MAX: usize = 2;
+/// Maximum number of moves that one plan starts. Finding each takes a pass over all groups.
+const NEW_MOVES_MAX: usize = 2;
 
 /// Benefit of a move: the reduction in same-zone pairs, then the difference in replica counts.
 type Gain = (usize, u32);
@@ -26,24 +26,28 @@ pub(crate) fn balance_replicas(
     targets: &mut BTreeMap<ShardId, TargetPlacement>,
     counts: &mut CountsByNode,
 ) {
-    let mut under_way = resume_moves(cluster, targets, counts);
-    while under_way < REPLICA_MOVES_MAX {
+    let mut incoming = resume_moves(cluster, targets, counts);
+    for _ in 0..NEW_MOVES_MAX {
         let Some((shard, from, to)) = best_new_move(cluster, targets, counts) else {
             break;
         };
+        // Wait for the best node: a replica that went to another one might have to move again.
+        if count_of(&incoming, to) >= LEARNERS_SYNCING_PER_NODE_MAX {
+            break;
+        }
         apply_move(targets, counts, shard, from, to);
-        under_way += 1;
+        *incoming.entry(to).or_default() += 1;
     }
 }
 
 /// Resumes the moves that already have a learner and are still beneficial, and returns their
-/// number.
+/// number by target node.
 fn resume_moves(
     cluster: &ClusterIndex<'_>,
     targets: &mut BTreeMap<ShardId, TargetPlacement>,
     counts: &mut CountsByNode,
-) -> usize {
-    let mut under_way = 0;
+) -> CountsByNode {
+    let mut incoming = CountsByNode::new();
     for (shard, group) in &cluster.groups {
         let Some(target) = targets
             .get(shard)
@@ -63,10 +67,10 @@ fn resume_moves(
             .min_by_key(|(gain, from, to)| (Reverse(*gain), *from, *to));
         if let Some((_, from, to)) = found {
             apply_move(targets, counts, *shard, from, to);
-            under_way += 1;
+            *incoming.entry(to).or_default() += 1;
         }
     }
-    under_way
+    incoming
 }
 
 fn apply_move(

@@ -3,7 +3,8 @@
 use mailrook_types::{NodeId, ShardId};
 
 use crate::{
-    PlacementAction, PlacementGroup, PlannedAction,
+    LEARNERS_SYNCING_PER_NODE_MAX, LEARNERS_SYNCING_PER_SENDER_MAX, PlacementAction,
+    PlacementGroup, PlannedAction,
     cluster_index::{ClusterIndex, CountsByNode, NodeAvailability, count_of},
     target::{TargetPlacement, fallback_voters, is_ready_to_vote},
 };
@@ -197,12 +198,13 @@ pub(crate) fn next_voters(
     next
 }
 
-/// Remaining budget for learner catch-up, which is limited so that mail is still served.
+/// Budget for learner catch-up, which is limited on each node so that it still serves mail.
+#[derive(Default)]
 pub(crate) struct LearnerSyncBudget {
-    pub(crate) remaining: usize,
     /// Number of learners catching up on each node, including those added by this plan.
-    pub(crate) on_node: CountsByNode,
-    pub(crate) on_node_max: u32,
+    on_node: CountsByNode,
+    /// The same learners, counted by the leader of their group.
+    from_node: CountsByNode,
     /// Number of replicas that this plan adds to each node.
     pub(crate) planned_replicas: CountsByNode,
 }
@@ -211,13 +213,22 @@ impl LearnerSyncBudget {
     fn allows(&self, cluster: &ClusterIndex<'_>, group: &PlacementGroup, id: NodeId) -> bool {
         let room = group.assigned_nodes.contains(&id)
             || cluster.has_replica_capacity(id, &self.planned_replicas);
-        self.remaining > 0 && count_of(&self.on_node, id) < self.on_node_max && room
+        count_of(&self.on_node, id) < LEARNERS_SYNCING_PER_NODE_MAX && room
     }
 
-    fn take(&mut self, id: NodeId) {
-        self.remaining -= 1;
-        *self.on_node.entry(id).or_default() += 1;
-        *self.planned_replicas.entry(id).or_default() += 1;
+    fn can_send(&self, leader: NodeId) -> bool {
+        count_of(&self.from_node, leader) < LEARNERS_SYNCING_PER_SENDER_MAX
+    }
+
+    /// Counts a learner that is catching up.
+    pub(crate) fn count(&mut self, leader: NodeId, learner: NodeId) {
+        *self.from_node.entry(leader).or_default() += 1;
+        *self.on_node.entry(learner).or_default() += 1;
+    }
+
+    fn take(&mut self, leader: NodeId, learner: NodeId) {
+        self.count(leader, learner);
+        *self.planned_replicas.entry(learner).or_default() += 1;
     }
 }
 
@@ -228,10 +239,11 @@ fn add_learner(
     target: &TargetPlacement,
     sync_budget: &mut LearnerSyncBudget,
 ) -> Option<PlacementStep> {
+    let leader = group.leader.filter(|id| sync_budget.can_send(*id))?;
     let missing = target.replica_nodes.iter().copied();
     let mut missing = missing.filter(|id| !group.is_member(*id) && cluster.is_eligible(*id));
     let node = missing.find(|id| sync_budget.allows(cluster, group, *id))?;
-    sync_budget.take(node);
+    sync_budget.take(leader, node);
     let urgency = if target.is_move {
         StepPriority::Balance
     } else {

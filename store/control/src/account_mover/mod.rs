@@ -34,7 +34,7 @@ pub struct AccountMover {
 }
 
 /// True if the account may be unavailable until a mover resumes the move.
-fn is_urgent(account_move: &AccountMove) -> bool {
+pub(crate) fn is_urgent(account_move: &AccountMove) -> bool {
     match account_move.state {
         AccountMoveState::Copying => account_move.copy_progress.may_be_fenced,
         AccountMoveState::Moved => !account_move.copy_progress.is_open_at_target,

@@ -6,15 +6,20 @@ use std::{
     time::Duration,
 };
 
-use mailrook_meta::{LEVEL_ACCOUNT_MOVES, SETTING_MOVE_RATE, SETTING_MOVES_PAUSED};
+use mailrook_meta::{
+    LEVEL_ACCOUNT_MOVES, MOVES_PER_COMMAND_MAX, SETTING_MOVE_RATE, SETTING_MOVES_PAUSED,
+};
 use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_supervisor::catch_panic;
 use mailrook_types::ShardId;
 use tokio::{task::JoinSet, time::Instant};
 
-use super::{ClusterController, leads_meta_group};
+use super::{
+    ClusterController, leads_meta_group,
+    move_limits::{MoveLeaders, has_room},
+};
 use crate::{
-    account_mover::{AccountMoveThrottle, AccountMover, MOVED_ACCOUNT_RETENTION},
+    account_mover::{AccountMoveThrottle, AccountMover, MOVED_ACCOUNT_RETENTION, is_urgent},
     cluster_state::ClusterState,
     feature_levels::LEVEL_SLOT_MOVES,
     slot_mover::{SLOTS_PER_MOVE, SlotMover},
@@ -23,8 +28,8 @@ use crate::{
 /// Backoff for an account move that made no progress, which lets other moves go first.
 const MOVE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// Maximum number of concurrent account moves.
-const MOVES_UNDER_WAY: usize = 2;
+/// Number of due moves that are searched for ones whose nodes have room: those of one rebalancing.
+const CANDIDATES_MAX: usize = MOVES_PER_COMMAND_MAX;
 
 /// The controller's slot and account mover tasks.
 #[derive(Default)]
@@ -33,7 +38,7 @@ pub(super) struct Movers {
     slot_movers: JoinSet<()>,
     /// Account movers; each returns its move's id and whether it made progress.
     account_movers: JoinSet<(u64, bool)>,
-    moves_in_flight: BTreeSet<u64>,
+    moves_in_flight: BTreeMap<u64, MoveLeaders>,
     throttle: Arc<AccountMoveThrottle>,
     /// Moves that made no progress, with the time at which their backoff expires.
     postponed_moves: BTreeMap<u64, Instant>,
@@ -73,7 +78,7 @@ impl Movers {
         });
     }
 
-    /// Starts movers for the account moves that are due, a few at a time.
+    /// Starts movers for the account moves that are due, a few per node.
     pub(super) async fn continue_account_moves(
         &mut self,
         context: &ClusterController,
@@ -106,13 +111,19 @@ impl Movers {
             retention: MOVED_ACCOUNT_RETENTION,
             throttle: Arc::clone(&self.throttle),
         });
-        let free = MOVES_UNDER_WAY.saturating_sub(self.moves_in_flight.len());
+        let in_flight: BTreeSet<u64> = self.moves_in_flight.keys().copied().collect();
         let resting: BTreeSet<u64> = self.postponed_moves.keys().copied().collect();
-        for account_move in mover
-            .due_moves(&self.moves_in_flight, &resting, free)
-            .await?
-        {
-            self.moves_in_flight.insert(account_move.id);
+        let due = mover
+            .due_moves(&in_flight, &resting, CANDIDATES_MAX)
+            .await?;
+        let led = cluster.groups.iter();
+        let led: BTreeMap<_, _> = led.map(|group| (group.shard, group.leader)).collect();
+        for account_move in due {
+            let leaders = [account_move.from, account_move.to].map(|shard| *led.get(&shard)?);
+            if !is_urgent(&account_move) && !has_room(&self.moves_in_flight, leaders) {
+                continue;
+            }
+            self.moves_in_flight.insert(account_move.id, leaders);
             let mover = Arc::clone(&mover);
             let metrics = Arc::clone(&context.move_metrics);
             self.account_movers.spawn(async move {

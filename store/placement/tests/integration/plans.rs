@@ -310,6 +310,47 @@ fn few_replicas_are_filled_at_a_time() {
     assert_eq!(planned(&view(6, &groups)).len(), 6);
 }
 
+/// Builds four groups for each of the first `used` nodes, with voters on its next neighbours.
+fn ring(nodes: u64, used: u64, voters: u64) -> PlacementInput {
+    let text = |number: u64| {
+        let ids = (number..number + voters).map(|id| (id % used + 1).to_string());
+        ids.collect::<Vec<_>>().join(" ") + "*"
+    };
+    let groups: Vec<String> = (0..4 * used).map(text).collect();
+    view(nodes, &Vec::from_iter(groups.iter().map(String::as_str)))
+}
+
+/// Adds learners that never finish until the planner waits, and returns their number.
+fn concurrent_catch_ups(mut view: PlacementInput) -> usize {
+    let mut started = 0;
+    loop {
+        let before = started;
+        for planned in plan(&view) {
+            let PlacementAction::AddLearner { shard, node } = planned.action else {
+                panic!("{planned:?}");
+            };
+            let (group, caught_up) = (&mut view.groups[shard.0 as usize - 1], false);
+            group.assigned_nodes.push(node);
+            group.learners.push(PlacementLearner { node, caught_up });
+            started += 1;
+        }
+        if started == before {
+            return started;
+        }
+    }
+}
+
+#[test]
+fn repair_and_rebalancing_scale_with_the_nodes() {
+    for nodes in [6, 24] {
+        let repairs = concurrent_catch_ups(ring(nodes, nodes, 2));
+        assert_eq!(repairs as u64, 2 * nodes);
+        let joined = nodes / 3;
+        let moves = concurrent_catch_ups(ring(nodes + joined, nodes, 3));
+        assert_eq!(moves as u64, 2 * joined);
+    }
+}
+
 #[test]
 fn node_capacity_is_limited() {
     let mut small = view(3, &["1 2* 3", "1*"]);

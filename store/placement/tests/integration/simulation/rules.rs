@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use mailrook_placement::{
-    ACTIONS_MAX, LEADER_TRANSFERS_MAX, LEARNERS_SYNCING_MAX, LEARNERS_SYNCING_PER_NODE_MAX,
-    NodePlacementState, PlacementAction, PlacementInput, PlannedAction, plan,
+    ACTIONS_MAX, LEADER_TRANSFERS_MAX, LEARNERS_SYNCING_PER_NODE_MAX,
+    LEARNERS_SYNCING_PER_SENDER_MAX, NodePlacementState, PlacementAction, PlacementInput,
+    PlannedAction, plan,
 };
 use mailrook_types::NodeId;
 
@@ -103,28 +104,21 @@ fn check_vote(model: &Model, group: &Group, voters: &[NodeId]) {
 }
 
 fn check_fills(model: &Model, planned: &[PlannedAction]) {
-    let under_way = model
-        .groups
-        .values()
-        .filter(|group| group.leader.is_some())
-        .flat_map(|group| &group.learners)
-        .filter(|(id, left)| **left > 0 && model.up(**id))
-        .map(|(id, _)| *id);
-    let added: Vec<NodeId> = planned
-        .iter()
-        .filter_map(|planned| match planned.action {
-            PlacementAction::AddLearner { node, .. } => Some(node),
-            _ => None,
-        })
-        .collect();
-    if added.is_empty() {
-        return;
+    // Sender and receiver of each catch-up.
+    let mut all = Vec::new();
+    for group in model.groups.values().filter(|group| group.leader.is_some()) {
+        let filling = (group.learners.iter()).filter(|(id, left)| **left > 0 && model.up(**id));
+        all.extend(filling.map(|(id, _)| (group.leader, *id)));
     }
-    let all: Vec<NodeId> = under_way.chain(added.iter().copied()).collect();
-    assert!(all.len() <= LEARNERS_SYNCING_MAX, "{all:?}");
-    for node in added {
-        let on_node = all.iter().filter(|id| **id == node).count();
-        assert!(on_node <= LEARNERS_SYNCING_PER_NODE_MAX as usize, "{all:?}");
+    for planned in planned {
+        if let PlacementAction::AddLearner { shard, node } = planned.action {
+            let leader = model.groups[&shard].leader;
+            all.push((leader, node));
+            let sent = all.iter().filter(|(from, _)| *from == leader).count();
+            assert!(sent <= LEARNERS_SYNCING_PER_SENDER_MAX as usize, "{all:?}");
+            let on_node = all.iter().filter(|(_, to)| *to == node).count();
+            assert!(on_node <= LEARNERS_SYNCING_PER_NODE_MAX as usize, "{all:?}");
+        }
     }
 }
 
