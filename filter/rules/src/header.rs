@@ -18,7 +18,7 @@ const SEARCHED_BYTES_MAX: usize = 1 << 20;
 const WILDCARD: char = '*';
 
 /// Substring match on a header field, ignoring case, encoding and folding.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct HeaderPattern {
     /// Field name in lower case.
     name: String,
@@ -102,8 +102,7 @@ pub(crate) struct HeaderSearch {
 }
 
 impl HeaderSearch {
-    pub(crate) fn new(patterns: HashSet<HeaderPattern>) -> HeaderSearch {
-        let patterns: Vec<HeaderPattern> = patterns.into_iter().collect();
+    pub(crate) fn new(patterns: Vec<HeaderPattern>) -> HeaderSearch {
         let automaton = AhoCorasick::new(patterns.iter().map(HeaderPattern::needle));
         HeaderSearch {
             names: patterns.iter().map(|one| one.name.clone()).collect(),

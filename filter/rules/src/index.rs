@@ -1,78 +1,90 @@
 //! Index of all rules. Each rule is keyed by one of its patterns, and then by its scope.
+//!
+//! A mail transaction keeps the index that it began with, so a change creates a copy. The copy
+//! shares all parts that the change does not touch.
 
 use std::{
-    collections::{BTreeSet, HashMap},
-    hash::Hash,
+    collections::{BTreeMap, HashMap},
     net::IpAddr,
+    sync::Arc,
 };
 
-use mailrook_store_api::{meta::PolicySubject, policies::Stored};
+use mailrook_store_api::{
+    meta::{PolicyKey, PolicySubject},
+    policies::{PolicyCache, Stored},
+};
 use mailrook_types::Timestamp;
 
 use crate::{
-    Action, ClientPattern, HeaderPattern, MailboxPattern, Origin, Rule, header::HeaderSearch,
+    Action, ClientPattern, HeaderPattern, MailboxPattern, Origin, Rule, cow_map::CowMap,
+    header::HeaderSearch,
 };
 
 /// Rules that are indexed under the same pattern, by scope.
-pub(crate) type RulesByScope = HashMap<PolicySubject, Vec<Rule>>;
+pub(crate) type RulesByScope = HashMap<PolicySubject, Vec<Arc<Rule>>>;
+
+/// Number of rules for each value that any rule has.
+type Counts<T> = BTreeMap<T, usize>;
 
 /// All rules of the cluster, compiled for matching.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct RuleIndex {
-    pub(crate) by_sender: HashMap<MailboxPattern, RulesByScope>,
-    pub(crate) by_recipient: HashMap<MailboxPattern, RulesByScope>,
-    pub(crate) by_header: HashMap<HeaderPattern, RulesByScope>,
-    pub(crate) headers: HeaderSearch,
-    by_client: HashMap<ClientPattern, RulesByScope>,
+    by_key: CowMap<PolicyKey, Rule>,
+    pub(crate) by_sender: CowMap<MailboxPattern, RulesByScope>,
+    pub(crate) by_recipient: CowMap<MailboxPattern, RulesByScope>,
+    pub(crate) by_header: CowMap<HeaderPattern, RulesByScope>,
+    by_client: CowMap<ClientPattern, RulesByScope>,
+    header_patterns: Arc<Counts<HeaderPattern>>,
+    pub(crate) headers: Arc<HeaderSearch>,
     /// Prefix lengths that occur in client patterns.
-    prefix_lens: BTreeSet<u8>,
-    /// Latest expiry of the allow rules for inbound mail, by their client pattern.
-    allowed_until: HashMap<Option<ClientPattern>, Timestamp>,
-    is_empty: bool,
-    uses_canonical_address: bool,
+    prefix_lens: Counts<u8>,
+    /// Expiry times of the allow rules for inbound mail, by their client pattern.
+    allowed_until: CowMap<Option<ClientPattern>, Counts<Timestamp>>,
+    /// Number of rules that depend on the canonical address of a recipient.
+    canonical_uses: usize,
 }
 
 impl RuleIndex {
     /// Compiles the rules.
     pub fn new(records: Vec<Stored<Rule>>) -> RuleIndex {
-        let conditions = || records.iter().map(|record| &record.value.conditions);
-        let clients = conditions().filter_map(|of| of.client);
-        let headers = conditions().filter_map(|of| of.header.clone());
-        let mut index = RuleIndex {
-            by_sender: HashMap::new(),
-            by_recipient: HashMap::new(),
-            by_header: HashMap::new(),
-            headers: HeaderSearch::new(headers.collect()),
-            by_client: HashMap::new(),
-            prefix_lens: clients.map(ClientPattern::prefix_len).collect(),
-            allowed_until: HashMap::new(),
-            is_empty: records.is_empty(),
-            uses_canonical_address: records.iter().any(|record| {
-                record.value.conditions.recipient.is_some()
-                    || matches!(record.key.owner, PolicySubject::Domain(_))
-            }),
+        let empty = RuleIndex {
+            by_key: CowMap::default(),
+            by_sender: CowMap::default(),
+            by_recipient: CowMap::default(),
+            by_header: CowMap::default(),
+            by_client: CowMap::default(),
+            header_patterns: Arc::default(),
+            headers: Arc::new(HeaderSearch::new(Vec::new())),
+            prefix_lens: Counts::new(),
+            allowed_until: CowMap::default(),
+            canonical_uses: 0,
         };
-        for record in records {
-            index.insert(record.key.owner, record.value);
-        }
-        index
+        let added = records.into_iter().map(|new| (new.key, Some(new.value)));
+        empty.with_changes(added.collect())
+    }
+
+    /// Creates a cache of the cluster's rules, which reads only those that change.
+    pub fn cache() -> PolicyCache<Rule, RuleIndex> {
+        PolicyCache::new(RuleIndex::new).with_updates(RuleIndex::with_changes)
     }
 
     /// True if there is no rule.
     pub fn is_empty(&self) -> bool {
-        self.is_empty
+        self.by_key.is_empty()
     }
 
     /// False if [`Destination::canonical`](crate::Destination::canonical) cannot change a result,
     /// so that the caller need not look it up.
     pub fn uses_canonical_address(&self) -> bool {
-        self.uses_canonical_address
+        self.canonical_uses > 0
     }
 
     /// True if an allow rule could apply to inbound mail from this client.
     pub fn may_allow(&self, client: IpAddr, now: Timestamp) -> bool {
-        let mut required = self.networks_around(client).map(Some).chain([None]);
-        required.any(|client| (self.allowed_until.get(&client)).is_some_and(|until| *until > now))
+        let required = self.networks_around(client).map(Some).chain([None]);
+        let mut latest =
+            required.filter_map(|client| self.allowed_until.get(&client)?.last_key_value());
+        latest.any(|(until, _)| *until > now)
     }
 
     /// Rules that are indexed under a network that contains `client`.
@@ -82,35 +94,72 @@ impl RuleIndex {
     }
 
     fn networks_around(&self, client: IpAddr) -> impl Iterator<Item = ClientPattern> {
-        let lens = self.prefix_lens.iter();
+        let lens = self.prefix_lens.keys();
         lens.filter_map(move |len| ClientPattern::around(client, *len))
     }
 
-    fn insert(&mut self, scope: PolicySubject, rule: Rule) {
-        let conditions = rule.conditions.clone();
-        if rule.action == Action::Allow && conditions.origin != Origin::Submitted {
-            let expires = rule.expires.unwrap_or(Timestamp(i64::MAX));
-            let until = self.allowed_until.entry(conditions.client).or_default();
-            *until = expires.max(*until);
+    fn with_changes(&self, changes: Vec<(PolicyKey, Option<Rule>)>) -> RuleIndex {
+        let mut index = self.clone();
+        for (key, new) in changes {
+            let new = new.map(Arc::new);
+            if let Some(old) = index.by_key.replace(&key, new.clone()) {
+                index.adjust(&key.owner, &old, -1);
+            }
+            if let Some(new) = new {
+                index.adjust(&key.owner, &new, 1);
+            }
         }
-        if let Some(sender) = conditions.sender {
-            file(&mut self.by_sender, sender, scope, rule);
-        } else if let Some(client) = conditions.client {
-            file(&mut self.by_client, client, scope, rule);
-        } else if let Some(recipient) = conditions.recipient {
-            file(&mut self.by_recipient, recipient, scope, rule);
-        } else if let Some(header) = conditions.header {
-            file(&mut self.by_header, header, scope, rule);
+        let (before, after) = (&self.header_patterns, &index.header_patterns);
+        if !Arc::ptr_eq(before, after) && before.keys().ne(after.keys()) {
+            index.headers = Arc::new(HeaderSearch::new(after.keys().cloned().collect()));
+        }
+        index
+    }
+
+    /// Adds a rule if `by` is 1, and removes it if `by` is -1.
+    fn adjust(&mut self, scope: &PolicySubject, rule: &Arc<Rule>, by: isize) {
+        let conditions = &rule.conditions;
+        if rule.action == Action::Allow && conditions.origin != Origin::Submitted {
+            self.allowed_until.edit(&conditions.client, |times| {
+                count(times, rule.expires.unwrap_or(Timestamp(i64::MAX)), by);
+                !times.is_empty()
+            });
+        }
+        if let Some(client) = conditions.client {
+            count(&mut self.prefix_lens, client.prefix_len(), by);
+        }
+        if let Some(header) = &conditions.header {
+            count(Arc::make_mut(&mut self.header_patterns), header.clone(), by);
+        }
+        if conditions.recipient.is_some() || matches!(scope, PolicySubject::Domain(_)) {
+            self.canonical_uses = self.canonical_uses.saturating_add_signed(by);
+        }
+        let edit = |by_scope: &mut RulesByScope| {
+            let rules = by_scope.entry(scope.clone()).or_default();
+            match by > 0 {
+                true => rules.push(Arc::clone(rule)),
+                false => rules.retain(|other| !Arc::ptr_eq(other, rule)),
+            }
+            if rules.is_empty() {
+                by_scope.remove(scope);
+            }
+            !by_scope.is_empty()
+        };
+        if let Some(sender) = &conditions.sender {
+            self.by_sender.edit(sender, edit);
+        } else if let Some(client) = &conditions.client {
+            self.by_client.edit(client, edit);
+        } else if let Some(recipient) = &conditions.recipient {
+            self.by_recipient.edit(recipient, edit);
+        } else if let Some(header) = &conditions.header {
+            self.by_header.edit(header, edit);
         }
     }
 }
 
-fn file<P: Eq + Hash>(
-    map: &mut HashMap<P, RulesByScope>,
-    pattern: P,
-    scope: PolicySubject,
-    rule: Rule,
-) {
-    let by_scope = map.entry(pattern).or_default();
-    by_scope.entry(scope).or_default().push(rule);
+fn count<T: Ord>(counts: &mut Counts<T>, value: T, by: isize) {
+    let rules = counts.remove(&value).unwrap_or(0).saturating_add_signed(by);
+    if rules > 0 {
+        counts.insert(value, rules);
+    }
 }

@@ -8,6 +8,7 @@
 //! neither SPF nor DKIM, and delivers nothing.
 
 mod alias_senders;
+mod cow_map;
 mod header;
 mod hits;
 mod index;

@@ -154,7 +154,7 @@ impl<'a> RuleMatcher<'a> {
         let headers = index.headers.find(message);
         let authors = self.authors.difference(&self.senders);
         let by_author = authors.filter_map(|one| index.by_sender.get(one));
-        let by_header = headers.iter().filter_map(|one| index.by_header.get(*one));
+        let by_header = headers.iter().filter_map(|one| index.by_header.get(one));
         self.candidates.extend(by_author.chain(by_header));
         self.headers = Some(headers);
         self

@@ -1,8 +1,18 @@
 //! Patterns, precedence and hit counts.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
 
-use mailrook_store_api::{meta::PolicySubject, policies::Stored};
+use mailrook_store_api::{
+    AccountDirectory, StoreFuture,
+    meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply, PolicySubject},
+    policies::{self, Stored},
+};
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{AccountId, Address, Domain, ReversePath, Timestamp};
 
@@ -274,4 +284,81 @@ async fn hits_of_all_processes_add_up() {
     assert_eq!((hits.count, hits.last), (8, Some(now)));
     forget_hits(&tables, &["r".to_owned()]).await.unwrap();
     assert!(read_hits(&tables).await.unwrap().is_empty());
+}
+
+/// Directory that counts the policy records in its answers.
+#[derive(Default)]
+struct CountingDirectory {
+    cluster: MemoryCluster,
+    records: AtomicUsize,
+}
+
+impl AccountDirectory for CountingDirectory {
+    fn command(&self, command: MetaCommand) -> StoreFuture<'_, MetaReply> {
+        self.cluster.command(command)
+    }
+
+    fn query(&self, query: MetaQuery) -> StoreFuture<'_, MetaAnswer> {
+        Box::pin(async move {
+            let answer = self.cluster.query(query).await?;
+            let records = match &answer {
+                MetaAnswer::Policies(page) => page.len(),
+                MetaAnswer::PolicyChanges(Some(delta)) => delta.records.len(),
+                _ => 0,
+            };
+            self.records.fetch_add(records, Ordering::Relaxed);
+            Ok(answer)
+        })
+    }
+}
+
+#[tokio::test]
+async fn change_reads_one_rule_and_equals_a_reload() {
+    const CONDITIONS: [&str; 8] = [
+        "sender far.test",
+        "sender far.test; header List-Id:",
+        "client 192.0.2.0/24",
+        "client 192.0.3.0/24",
+        "client 192.0.2.7; expires 1000",
+        "recipient team@",
+        "header List-Id:",
+        "header Subject: overdue",
+    ];
+    let observe = |index: &RuleIndex| {
+        let may_allow = index.may_allow("192.0.2.7".parse().unwrap(), NOW);
+        let flags = [may_allow, index.is_empty(), index.uses_canonical_address()];
+        (
+            matching_ids(index).join(" "),
+            matcher(index).candidates.len(),
+            flags,
+        )
+    };
+    let (directory, cache) = (CountingDirectory::default(), RuleIndex::cache());
+    let mut random = 1_u32;
+    for id in 0..300 {
+        // The linear congruential generator of Numerical Recipes.
+        random = random.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+        let [first, second, ..] = random.to_be_bytes().map(usize::from);
+        let (conditions, action) = (CONDITIONS[first % 8], ["allow", "junk"][second % 2]);
+        let rule = stored(&format!("{id} site {action}; {conditions}"));
+        let change = match second < 128 {
+            true => policies::put(rule.key, &rule.value),
+            false => policies::delete(rule.key),
+        };
+        let before = cache.get(&directory).await.unwrap();
+        let observed = observe(&before);
+        policies::change(&directory, vec![change])
+            .await
+            .unwrap()
+            .unwrap();
+
+        let after = cache.get(&directory).await.unwrap();
+        assert!(directory.records.swap(0, Ordering::Relaxed) <= 1, "{id}");
+        let reloaded = RuleIndex::new(policies::list(&directory.cluster, None).await.unwrap());
+        assert_eq!(observe(&after), observe(&reloaded), "{id}");
+        assert_eq!(observe(&before), observed, "{id}");
+        if !before.is_empty() && !conditions.contains("header") {
+            assert!(Arc::ptr_eq(&before.headers, &after.headers), "{id}");
+        }
+    }
 }

@@ -60,7 +60,7 @@ pub(crate) struct RuleClient<'a> {
 impl AccessRules {
     pub(crate) fn new(outgoing: Option<&OutgoingMailDependencies>) -> Arc<AccessRules> {
         Arc::new(AccessRules {
-            rules: PolicyCache::new(RuleIndex::new),
+            rules: RuleIndex::cache(),
             aliases: AliasRestrictions::default(),
             hits: outgoing.map(|outgoing| HitCounter::new(Arc::clone(&outgoing.tables))),
         })

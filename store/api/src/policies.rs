@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use mailrook_meta::{
-    MetaRefusal, PolicyChange, PolicyKey, PolicyKind, PolicyRecord, PolicySelection, PolicySubject,
-    meta_command, meta_list, meta_query,
+    MetaRefusal, PolicyChange, PolicyDelta, PolicyKey, PolicyKind, PolicyRecord, PolicySelection,
+    PolicySubject, meta_command, meta_list, meta_query,
 };
 use mailrook_types::Timestamp;
 use parking_lot::RwLock;
@@ -110,17 +110,22 @@ pub async fn records(
     directory.list(meta_list::policies(selection)).all().await
 }
 
-/// Cached index `T` over all policy records of kind `P`, rebuilt when any of them changes.
+/// Cached index `T` over all policy records of kind `P`, rebuilt or updated when any of them changes.
 ///
 /// A read costs one lookup of the kind's version, which is local under a directory lease, and
 /// reflects every change that has completed on any node.
 pub struct PolicyCache<P, T> {
     build: fn(Vec<Stored<P>>) -> T,
+    update: Option<UpdateIndex<P, T>>,
     setting: String,
     cached: RwLock<Option<Versioned<T>>>,
     /// Held during a rebuild, so that concurrent readers share it.
     rebuilding: tokio::sync::Mutex<()>,
 }
+
+/// Function that returns a copy of an index with changed values; `None` deletes a key. The index
+/// may have some of the changes already.
+pub type UpdateIndex<P, T> = fn(&T, Vec<(PolicyKey, Option<P>)>) -> T;
 
 struct Versioned<T> {
     version: Option<Vec<u8>>,
@@ -132,10 +137,18 @@ impl<P: Policy, T: Send + Sync + 'static> PolicyCache<P, T> {
     pub fn new(build: fn(Vec<Stored<P>>) -> T) -> PolicyCache<P, T> {
         PolicyCache {
             build,
+            update: None,
             setting: P::KIND.version_setting(),
             cached: RwLock::new(None),
             rebuilding: tokio::sync::Mutex::new(()),
         }
+    }
+
+    /// Makes the cache apply changes with `update`, as long as the directory's log has them.
+    #[must_use]
+    pub fn with_updates(mut self, update: UpdateIndex<P, T>) -> PolicyCache<P, T> {
+        self.update = Some(update);
+        self
     }
 
     /// Returns the current index.
@@ -149,16 +162,51 @@ impl<P: Policy, T: Send + Sync + 'static> PolicyCache<P, T> {
         if let Some(index) = self.at(&version) {
             return Ok(index);
         }
+        // Boxed, because sessions hold this future and rarely get here.
+        if let Some(index) = Box::pin(self.apply_changes(directory)).await? {
+            return Ok(index);
+        }
         let records = match version {
             Some(_) => list(directory, None).await?,
             None => Vec::new(),
         };
-        let index = Arc::new((self.build)(records));
+        Ok(self.replace(version, (self.build)(records)))
+    }
+
+    /// Brings the cached index up to date; `None` if it has to be rebuilt.
+    async fn apply_changes(
+        &self,
+        directory: &dyn AccountDirectory,
+    ) -> Result<Option<Arc<T>>, StoreError> {
+        let (Some(update), Some((since, index))) = (self.update, self.latest()) else {
+            return Ok(None);
+        };
+        let call = meta_query::policy_changes(P::KIND, since);
+        let Some(delta) = directory.read(call).await? else {
+            return Ok(None);
+        };
+        let PolicyDelta { version, records } = *delta;
+        let mut changes = Vec::with_capacity(records.len());
+        for (key, record) in records {
+            let stored = record.map(Stored::<P>::try_from).transpose()?;
+            changes.push((key, stored.map(|stored| stored.value)));
+        }
+        Ok(Some(self.replace(Some(version), update(&index, changes))))
+    }
+
+    fn replace(&self, version: Option<Vec<u8>>, index: T) -> Arc<T> {
+        let index = Arc::new(index);
         *self.cached.write() = Some(Versioned {
             version,
             index: Arc::clone(&index),
         });
-        Ok(index)
+        index
+    }
+
+    fn latest(&self) -> Option<(Vec<u8>, Arc<T>)> {
+        let cached = self.cached.read();
+        let cached = cached.as_ref()?;
+        Some((cached.version.clone()?, Arc::clone(&cached.index)))
     }
 
     fn at(&self, version: &Option<Vec<u8>>) -> Option<Arc<T>> {

@@ -15,7 +15,8 @@ use std::{
 use futures::FutureExt;
 use mailrook_cluster::{ConsensusGroup, GroupWatch};
 use mailrook_meta::{
-    LEVEL_READ_LEASES, MetaAnswer, MetaCommand, MetaQuery, MetaReply, RecipientResolution,
+    LEVEL_POLICY_LOG, LEVEL_READ_LEASES, MetaAnswer, MetaCommand, MetaQuery, MetaReply,
+    RecipientResolution,
 };
 use mailrook_metrics::CacheStats;
 use mailrook_store_api::{AccountDirectory, StoreError, StoreFuture};
@@ -329,8 +330,13 @@ impl AccountDirectory for CachedDirectory {
                 | MetaQuery::Backend(_)
                 | MetaQuery::Backends { .. }
                 | MetaQuery::Policies { .. }
+                | MetaQuery::PolicyChanges { .. }
         );
-        match is_leased && self.0.has_reached(LEVEL_READ_LEASES) {
+        let level = match query {
+            MetaQuery::PolicyChanges { .. } => LEVEL_POLICY_LOG,
+            _ => LEVEL_READ_LEASES,
+        };
+        match is_leased && self.0.has_reached(level) {
             true => self.read_leased(query).boxed(),
             false => AccountDirectory::query(&self.0, query),
         }

@@ -4,8 +4,8 @@ use futures::FutureExt;
 use mailrook_meta::{
     IdempotentMetaCommand, LEVEL_ACCESS, LEVEL_APP_PASSWORDS, LEVEL_BACKENDS,
     LEVEL_CONDITIONAL_SETTINGS, LEVEL_DOMAIN_ALIASES, LEVEL_FOREIGN_PASSWORDS, LEVEL_POLICIES,
-    LEVEL_TRANSACTIONS, MetaAnswer, MetaCommand, MetaQuery, MetaReply, RecipientResolution,
-    meta_command,
+    LEVEL_POLICY_LOG, LEVEL_TRANSACTIONS, MetaAnswer, MetaCommand, MetaQuery, MetaReply,
+    RecipientResolution, meta_command,
 };
 use mailrook_store_api::{AccountDirectory, StoreError, StoreFuture};
 use mailrook_types::ShardId;
@@ -156,6 +156,9 @@ impl AccountDirectory for StoreClient {
                 }
                 MetaQuery::Policies { .. } => {
                     Some((LEVEL_POLICIES, MetaAnswer::Policies(Vec::new())))
+                }
+                MetaQuery::PolicyChanges { .. } => {
+                    Some((LEVEL_POLICY_LOG, MetaAnswer::PolicyChanges(None)))
                 }
                 MetaQuery::AccountAliases(_) => {
                     Some((LEVEL_ACCESS, MetaAnswer::AccountAliases(None)))

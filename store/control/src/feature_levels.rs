@@ -22,7 +22,7 @@ use thiserror::Error;
 /// | 11 | messages from a backup keep their UIDs; searches for flags read no message, and a list of some mailboxes no others |
 /// | 12 | emails and threads are found by their ids, as JMAP needs it; a message is recognised that a front end delivers after its client has sent it again and confirmed it; accounts have app passwords and a second factor |
 /// | 13 | the directory keeps a revocation log, and is read under leases; the log time can be rewound; the special use of an existing mailbox can be changed; JMAP reports undeleted messages as created; nodes pass on addresses; unused keywords are reclaimed; leaders have a preferred zone; accounts are rebalanced automatically; accounts, domains and the site have Sieve scripts; imported and migrated mail keeps its UIDs and POP3 UIDLs; accounts and domains can live at external back ends; accounts have contacts; keyword searches and key ranges of tables have their own queries |
-/// | 14 | shards index their tables by key; queries can reuse a read barrier; settings are changed by compare-and-put; queued mail names local accounts by id, holds have an owner and a reason, and undeliverable mail is held |
+/// | 14 | the directory logs changes of rules; shards index their tables by key; queries can reuse a read barrier; settings are changed by compare-and-put; queued mail names local accounts by id, holds have an owner and a reason, and undeliverable mail is held |
 pub const FEATURE_LEVELS: FeatureLevels = FeatureLevels {
     lowest: 1,
     highest: LEVEL_CONDITIONAL_SETTINGS,

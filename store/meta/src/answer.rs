@@ -137,6 +137,9 @@ pub fn answer_query(
         }
         MetaQuery::CanonicalAddress(of) => MetaAnswer::Address(tables.canonical_address(of)?),
         MetaQuery::TraversedAliases(of) => MetaAnswer::Addresses(traversed_aliases(tables, of)?),
+        MetaQuery::PolicyChanges { kind, since } => {
+            MetaAnswer::PolicyChanges(tables.policy_changes(*kind, since)?.map(Box::new))
+        }
         MetaQuery::AccountAliases(id) => MetaAnswer::AccountAliases(account_aliases(tables, *id)?),
         MetaQuery::Revocations { after } => {
             MetaAnswer::Revocations(revocations::read(tables, *after)?)

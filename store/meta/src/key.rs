@@ -30,6 +30,7 @@
 //! | policy records | `1a` kind owner target name | `PolicyRecord` |
 //! | policy records by subject | `1b` subject, key of the record | `PolicyKey` |
 //! | quota totals of domains with a storage limit | `1c` domain | `QuotaTotals` |
+//! | policy log | `1d` kind, number modulo the ring's size | `PolicyLogEntry` |
 //! | accounts that rule out SCRAM | `28` account | account id |
 //! | passwords at back ends | `29` account | account id, name of the back end |
 //!
@@ -70,6 +71,7 @@ const BACKEND: u8 = 25;
 const POLICY: u8 = 26;
 const POLICY_REFERENCE: u8 = 27;
 const QUOTA_TOTALS: u8 = 28;
+const POLICY_LOG: u8 = 29;
 const FOREIGN_PASSWORD: u8 = 40;
 const PASSWORD_AT_BACKEND: u8 = 41;
 
@@ -340,6 +342,17 @@ pub(crate) fn policy_references(subject: &PolicySubject) -> Vec<u8> {
 
 pub(crate) fn policy_reference(subject: &PolicySubject, of: &PolicyKey) -> Vec<u8> {
     [policy_references(subject), policy(of)].concat()
+}
+
+/// Name of the counter for the entries in the log of a kind.
+pub(crate) fn policy_log_count(kind: PolicyKind) -> String {
+    format!("policy-log-{}", kind.0)
+}
+
+pub(crate) fn policy_log(kind: PolicyKind, number: u64) -> Vec<u8> {
+    let mut key = vec![POLICY_LOG, kind.0];
+    key.extend((number % crate::POLICY_LOG_ENTRIES).to_be_bytes());
+    key
 }
 
 pub(crate) fn revocation(number: u64) -> Vec<u8> {

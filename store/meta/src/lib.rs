@@ -20,6 +20,7 @@ mod log_entry;
 mod node;
 mod placement;
 mod policy;
+mod policy_log;
 mod query;
 mod reply;
 mod resolve;
@@ -70,6 +71,7 @@ pub use policy::{
     POLICY_NAME_BYTES_MAX, PolicyChange, PolicyKey, PolicyKind, PolicyRecord, PolicySelection,
     PolicySubject,
 };
+pub use policy_log::{LEVEL_POLICY_LOG, POLICY_LOG_ENTRIES, PolicyDelta};
 pub use query::{
     AccountAliases, LocalRecipient, LoginAccount, LoginTarget, MetaAnswer, MetaQuery,
     RecipientResolution,

@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AccountMove, AccountRecord, AliasRecord, BackendRecord, ClusterCaRecord, ClusterSettings,
-    ClusterTrust, DomainRecord, ExternalRecipient, NodeRecord, PendingAccountRemoval, PolicyKey,
-    PolicyRecord, PolicySelection, Revocations, SecondFactor, ShardPlacement, ShardSlotMap,
-    SharedScript, SlotMove, encoding::EncodedResolution,
+    ClusterTrust, DomainRecord, ExternalRecipient, NodeRecord, PendingAccountRemoval, PolicyDelta,
+    PolicyKey, PolicyKind, PolicyRecord, PolicySelection, Revocations, SecondFactor,
+    ShardPlacement, ShardSlotMap, SharedScript, SlotMove, encoding::EncodedResolution,
 };
 
 /// Query to the directory.
@@ -152,6 +152,14 @@ pub enum MetaQuery {
     /// Aliases that lead to an account. Answered by [`MetaAnswer::AccountAliases`]. Needs
     /// [`LEVEL_ACCESS`](crate::LEVEL_ACCESS).
     AccountAliases(AccountId),
+    /// Changes to the policy records of a kind. Answered by [`MetaAnswer::PolicyChanges`]. Needs
+    /// [`LEVEL_POLICY_LOG`](crate::LEVEL_POLICY_LOG).
+    PolicyChanges {
+        /// Kind of the records.
+        kind: PolicyKind,
+        /// Earlier value of [`PolicyKind::version_setting`].
+        since: Vec<u8>,
+    },
 }
 
 /// Answer to a [`MetaQuery`].
@@ -232,6 +240,8 @@ pub enum MetaAnswer {
     Addresses(Vec<Address>),
     /// The aliases; `None` if there is no such account, or below the query's feature level.
     AccountAliases(Option<Box<AccountAliases>>),
+    /// The changes; `None` if the caller has to reload all records of the kind.
+    PolicyChanges(Option<Box<PolicyDelta>>),
 }
 
 /// Aliases that list an account, directly or through other aliases: the nearest thousand.

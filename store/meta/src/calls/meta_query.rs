@@ -7,8 +7,9 @@ use mailrook_types::{AccountId, Address, Domain, NodeId, ShardId, calls};
 use crate::{
     AccountAliases, AccountMove, AccountRecord, AliasRecord, BackendRecord, ClusterCaRecord,
     ClusterSettings, ClusterTrust, DomainRecord, LoginTarget, MetaAnswer, MetaQuery, NodeRecord,
-    PendingAccountRemoval, PolicyKey, PolicyRecord, PolicySelection, RecipientResolution,
-    Revocations, SecondFactor, ShardPlacement, ShardSlotMap, SharedScript, SlotMove,
+    PendingAccountRemoval, PolicyDelta, PolicyKey, PolicyKind, PolicyRecord, PolicySelection,
+    RecipientResolution, Revocations, SecondFactor, ShardPlacement, ShardSlotMap, SharedScript,
+    SlotMove,
 };
 
 calls! {
@@ -185,6 +186,12 @@ calls! {
     pub fn policies(selection: PolicySelection, after: Option<PolicyKey>) -> Vec<PolicyRecord> {
         MetaQuery::Policies { selection, after };
         MetaAnswer::Policies(page) => page,
+    }
+
+    /// Reads the changes to a kind of policy record, if its log has them all.
+    pub fn policy_changes(kind: PolicyKind, since: Vec<u8>) -> Option<Box<PolicyDelta>> {
+        MetaQuery::PolicyChanges { kind, since };
+        MetaAnswer::PolicyChanges(delta) => delta,
     }
 
     /// Looks up a domain by name.

@@ -7,8 +7,9 @@ use mailrook_kv::KvError;
 
 use super::{CommandHandler, HandlerError, HandlerResult, invalid, limit};
 use crate::{
-    MetaRefusal, MetaReply, POLICIES_MAX, POLICY_BYTES_MAX, POLICY_CHANGES_MAX,
+    LEVEL_POLICY_LOG, MetaRefusal, MetaReply, POLICIES_MAX, POLICY_BYTES_MAX, POLICY_CHANGES_MAX,
     POLICY_NAME_BYTES_MAX, PolicyChange, PolicyKey, PolicyKind, PolicyRecord, PolicySubject, key,
+    policy_log::PolicyLogEntry,
     tables::{delete, put},
 };
 
@@ -164,6 +165,7 @@ impl CommandHandler<'_, '_> {
         {
             self.recheck_all_sessions()?;
         }
+        self.log_policy(&record.key)?;
         self.count_policy(record.key.kind, 1)
     }
 
@@ -173,7 +175,22 @@ impl CommandHandler<'_, '_> {
         }
         delete(self.view, key::policy(of));
         self.follow_limits(of)?;
+        self.log_policy(of)?;
         self.count_policy(of.kind, -1)
+    }
+
+    /// Appends a key to the log of its kind. Must be called before the kind's version advances.
+    fn log_policy(&mut self, of: &PolicyKey) -> Result<(), KvError> {
+        if of.kind.is_logged() && self.feature_level()? >= LEVEL_POLICY_LOG {
+            let version = self.tables().setting(&of.kind.version_setting())?;
+            let entry = PolicyLogEntry {
+                version_before: version.unwrap_or_default(),
+                key: of.clone(),
+            };
+            let number = self.next_number(&key::policy_log_count(of.kind))?;
+            put(self.view, key::policy_log(of.kind, number), &entry);
+        }
+        Ok(())
     }
 
     /// Updates the number of records of a kind, and advances the kind's version.

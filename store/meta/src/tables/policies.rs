@@ -1,9 +1,14 @@
 //! Read access to policy records.
 
+use std::collections::HashSet;
+
 use mailrook_kv::{AnswerBudget, KvError};
 
 use super::{Tables, key_after};
-use crate::{LIST_MAX, PolicyKey, PolicyRecord, PolicySelection, PolicySubject, key};
+use crate::{
+    LIST_MAX, POLICY_LOG_ENTRIES, PolicyDelta, PolicyKey, PolicyKind, PolicyRecord,
+    PolicySelection, PolicySubject, key, policy_log::PolicyLogEntry,
+};
 
 impl Tables<'_> {
     pub(crate) fn policy(&self, of: &PolicyKey) -> Result<Option<PolicyRecord>, KvError> {
@@ -29,6 +34,37 @@ impl Tables<'_> {
         let start = after.map(|last| key_after(key::policy(last)));
         let (start, room) = (start.unwrap_or_default(), AnswerBudget::default());
         self.list_within(&prefix, &start, LIST_MAX as usize, room)
+    }
+
+    /// Returns the changes after the version `since`; `None` if the log does not have that version,
+    /// or if they exceed the response size limit.
+    pub(crate) fn policy_changes(
+        &self,
+        kind: PolicyKind,
+        since: &[u8],
+    ) -> Result<Option<PolicyDelta>, KvError> {
+        let version = self.setting(&kind.version_setting())?.unwrap_or_default();
+        let last = self.counter(&key::policy_log_count(kind))?;
+        let (mut records, mut seen) = (Vec::new(), HashSet::new());
+        let (mut reached, mut room) = (version.clone(), AnswerBudget::default());
+        for number in (1..=last).rev().take(POLICY_LOG_ENTRIES as usize) {
+            if reached.as_slice() <= since {
+                break;
+            }
+            let Some(entry) = self.get::<PolicyLogEntry>(&key::policy_log(kind, number))? else {
+                break;
+            };
+            reached = entry.version_before;
+            if seen.insert(entry.key.clone()) {
+                let record = self.policy(&entry.key)?;
+                let change = (entry.key, record);
+                if !room.try_reserve(mailrook_kv::encode(&change).len()) {
+                    return Ok(None);
+                }
+                records.push(change);
+            }
+        }
+        Ok((reached == since).then_some(PolicyDelta { version, records }))
     }
 
     /// All records whose owner or target is `subject`.

@@ -2,7 +2,8 @@
 
 use mailrook_kv::KeySpace;
 use mailrook_meta::{
-    LIST_MAX, PolicyChange, PolicyKey, PolicyKind, PolicyRecord, PolicySelection, PolicySubject,
+    LEVEL_POLICIES, LEVEL_POLICY_LOG, LIST_MAX, POLICY_LOG_ENTRIES, PolicyChange, PolicyKey,
+    PolicyKind, PolicyRecord, PolicySelection, PolicySubject,
 };
 
 use super::*;
@@ -50,6 +51,23 @@ impl Directory {
     fn policy_names(&self) -> Vec<String> {
         let all = self.all_policies(PolicySelection::Kind(KIND)).into_iter();
         all.map(|record| record.key.name).collect()
+    }
+
+    /// Lists the changed names since a [`Directory::policy_version`], with `-` for a deletion.
+    fn changes_since(&self, version: &MetaAnswer) -> Option<String> {
+        let MetaAnswer::Setting(Some(since)) = version.clone() else {
+            panic!("{version:?}");
+        };
+        let delta = match self.ask(MetaQuery::PolicyChanges { kind: KIND, since }) {
+            MetaAnswer::PolicyChanges(delta) => delta?,
+            other => panic!("{other:?}"),
+        };
+        let names = delta.records.into_iter();
+        Some(
+            names
+                .map(|(key, record)| key.name + record.map_or("-", |_| "+"))
+                .collect(),
+        )
     }
 
     fn policy_version(&self) -> MetaAnswer {
@@ -173,4 +191,52 @@ fn records_keep_their_keys_and_values() {
     let snapshot = directory.store.snapshot();
     assert!(snapshot.get(KeySpace::Index, reference).unwrap().is_some());
     assert_eq!(KIND.version_setting(), "policy-version-1");
+}
+
+#[test]
+fn log_lists_all_changes_since_a_version_or_none() {
+    let mut directory = Directory::new();
+    let ann = PolicySubject::Account(directory.account("ann@example.test"));
+    let put = |name: &str| change(&key(&PolicySubject::Site, None, name), None, Some("1"));
+    directory.done(MetaCommand::RaiseFeatureLevel { to: LEVEL_POLICIES });
+    directory.change_policies(vec![put("a")]);
+    let unlogged = directory.policy_version();
+    directory.change_policies(vec![put("b")]);
+    let first = directory.policy_version();
+    directory.done(MetaCommand::RaiseFeatureLevel {
+        to: LEVEL_POLICY_LOG,
+    });
+    directory.change_policies(vec![
+        put("c"),
+        change(&key(&ann, None, "d"), None, Some("1")),
+    ]);
+    let second = directory.policy_version();
+    assert_eq!(directory.changes_since(&second).unwrap(), "");
+    directory.done(MetaCommand::RemoveAccount(address("ann@example.test")));
+    assert_eq!(directory.changes_since(&unlogged), None);
+    assert_eq!(directory.changes_since(&first).unwrap(), "d-c+");
+    assert_eq!(directory.changes_since(&second).unwrap(), "d-");
+
+    let snapshot = directory.store.snapshot();
+    let stored = snapshot.get(KeySpace::Index, b"\x1d\x01\0\0\0\0\0\0\0\x01");
+    assert_eq!(
+        stored.unwrap().unwrap(),
+        b"\0\x08\0\0\0\0\0\0\0\x06\x01\0\0\x01c"
+    );
+
+    // A version that a recovery of the directory has lost.
+    let lost = MetaAnswer::Setting(Some(500_u64.to_be_bytes().to_vec()));
+    directory.done(MetaCommand::SkipIds { by: 1_000 });
+    directory.change_policies(vec![put("e")]);
+    assert_eq!(directory.changes_since(&lost), None);
+
+    // The ring now ends with the first change after `second`.
+    let filling: Vec<_> = (2..POLICY_LOG_ENTRIES)
+        .map(|n| put(&n.to_string()))
+        .collect();
+    for part in filling.chunks(1_000) {
+        directory.change_policies(part.to_vec());
+    }
+    assert!(directory.changes_since(&second).unwrap().ends_with("e+d-"));
+    assert_eq!(directory.changes_since(&first), None);
 }
