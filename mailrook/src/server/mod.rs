@@ -32,6 +32,7 @@ mod readiness;
 mod reload;
 mod reports;
 mod running_server;
+mod search_dump;
 mod services;
 mod settings;
 mod shared_limits;
@@ -209,6 +210,8 @@ impl Server {
         drop(admin);
         running.store.write().take();
         if let Some(store) = store {
+            let dir = running.config.read().store_dir();
+            search_dump::save(&store, &dir).await;
             store.close().await;
         }
         info!("stopped");

@@ -183,6 +183,7 @@ impl StoreServices {
             looking,
             network,
         };
+        super::search_dump::load(&store, &dir).await;
         store.wait_for_directory(starting).await?;
         super::clock::publish(&store);
         if store.cluster.is_none() {

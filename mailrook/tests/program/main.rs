@@ -45,6 +45,7 @@ mod renumbering;
 mod restore;
 mod rules;
 mod scrub;
+mod search_dump;
 mod secrets;
 mod serve;
 mod sessions;

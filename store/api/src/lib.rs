@@ -71,7 +71,7 @@ pub use mailstore::{
 pub use operation_fingerprint::OperationFingerprint;
 pub use operation_sequence::{OperationTracker, StartedOperation};
 pub use prepared_message::{ParsedMessageDetail, PreparedMessage};
-pub use search_index::{CandidateFilter, SearchIndex};
+pub use search_index::{CandidateFilter, SearchIndex, SearchIndexDump};
 pub use shared_barrier::{Leadership, SharedBarrier};
 pub use shared_tables::SharedTables;
 pub use sharing_owners::{SHARING_OWNERS_MAX, ShareAudience, SharingOwners};

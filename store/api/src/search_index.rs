@@ -3,13 +3,17 @@
 //! Nothing invalidates a segment. A mailbox ID and a UID always identify the same message text, on
 //! any shard, and the caller supplies the set of existing messages.
 
+mod dump;
+
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use futures::future::try_join_all;
 use mailrook_cache::{Cache, EvictionPolicy};
 use mailrook_search::{IndexSegment, SearchSignature, SegmentUids, SignatureSource, TextQuery};
 use mailrook_types::{AccountId, MailboxId, Uid, UidSet};
 use tokio::{sync::Semaphore, task};
 
+pub use self::dump::SearchIndexDump;
 use crate::{Mailstore, StoreError};
 
 /// Default capacity: 250,000 messages with signatures of 1 KiB.
@@ -29,16 +33,23 @@ const BUILDS_MAX: usize = 4;
 /// Number of signatures or details per read.
 const READ_PAGE: u32 = 512;
 
+/// Number of messages whose pages are read in sequence. A full segment has four such runs, which
+/// the store reads on different threads.
+const READ_RUN: usize = 1_024;
+
 /// Number of text lookups in segments (about a millisecond) before the search yields to other
 /// tasks.
 const LOOKUPS_PER_TURN: usize = 256;
 
 type SegmentKey = (AccountId, MailboxId, u32);
 
+/// Cached value. It repeats its key, because the cache lists only values.
+type KeyedSegment = (SegmentKey, Arc<IndexSegment>);
+
 /// Search index of bounded size, shared by IMAP and JMAP.
 #[derive(Debug)]
 pub struct SearchIndex {
-    segments: Cache<SegmentKey, Arc<IndexSegment>>,
+    segments: Cache<SegmentKey, KeyedSegment>,
     /// A search stops building segments once those that it has used reach this size. A search of a
     /// larger mailbox would otherwise evict its own segments, and rebuild all of them every time.
     search_bytes_max: usize,
@@ -48,7 +59,7 @@ pub struct SearchIndex {
 impl SearchIndex {
     /// Creates an empty index. With a capacity of zero, every search is a scan.
     pub fn new(capacity_bytes: usize) -> SearchIndex {
-        let weight = |_: &_, segment: &Arc<IndexSegment>| {
+        let weight = |_: &_, (_, segment): &KeyedSegment| {
             u32::try_from(segment.memory_bytes()).unwrap_or(u32::MAX)
         };
         let segments = Cache::builder()
@@ -157,7 +168,7 @@ impl<'s> CandidateFilter<'s> {
         uids: &SegmentUids,
     ) -> Result<Option<Arc<IndexSegment>>, StoreError> {
         let index = self.store.search_index();
-        let mut cached = index.segments.get(&key);
+        let mut cached = index.segments.get(&key).map(|(_, segment)| segment);
         for source in SignatureSource::ALL {
             if self.query.lookups(source) == 0 || self.used_bytes >= index.search_bytes_max {
                 continue;
@@ -174,7 +185,12 @@ impl<'s> CandidateFilter<'s> {
                 break;
             };
             let missing: Vec<Uid> = missing.iter().collect();
-            let signatures = self.read_signatures(key.1, source, &missing).await?;
+            let mut reads = Vec::new();
+            for run in missing.chunks(READ_RUN) {
+                reads.push(self.read_signatures(key.1, source, run));
+            }
+            let runs = try_join_all(reads).await?;
+            let signatures: Vec<_> = runs.into_iter().flatten().collect();
             let mut segment = cached.unwrap_or_else(|| Arc::new(IndexSegment::new(uids)));
             let build = task::spawn_blocking(move || {
                 Arc::make_mut(&mut segment).add(source, &signatures);
@@ -183,7 +199,7 @@ impl<'s> CandidateFilter<'s> {
             let failed = |error| StoreError::Internal(format!("indexing failed: {error}"));
             let segment = build.await.map_err(failed)?;
             // This may overwrite a concurrent search's additions, which the next search repeats.
-            index.segments.insert(key, Arc::clone(&segment));
+            index.segments.insert(key, (key, Arc::clone(&segment)));
             index.segments.run_pending_tasks();
             cached = Some(segment);
         }

@@ -32,7 +32,7 @@ use crate::folding::{fold_for_search, fold_into};
 
 /// Version, stored first; a signature of an unknown version excludes nothing. It changes with the hash, the folding
 /// and the selection of searched text. No release wrote version 3.
-const VERSION: u8 = 4;
+pub(crate) const VERSION: u8 = 4;
 
 /// Signature version in which only some HTML entities were decoded.
 const VERSION_2: u8 = 2;
@@ -91,7 +91,7 @@ pub struct SearchNgrams {
 struct NgramHashes(Vec<u16>);
 
 /// Kind of a signature's bitmap, which determines the n-grams to look up in it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum BitmapKind {
     Header,
     Body,

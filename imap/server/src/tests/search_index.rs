@@ -1,9 +1,9 @@
 //! The search index changes the cost of a search, and never its result.
 
 use mailrook_store_api::{
-    Mailstore, PreparedMessage, RestoreRequest, RestoredMessage, shard::MailboxRef,
+    Mailstore, PreparedMessage, RestoreRequest, RestoredMessage, SearchIndexDump, shard::MailboxRef,
 };
-use mailrook_types::{Flags, MailboxName, Timestamp, Uid};
+use mailrook_types::{Flags, MailboxName, NodeId, Timestamp, Uid};
 use proptest::{
     prelude::*,
     test_runner::{RngAlgorithm, TestRng},
@@ -175,4 +175,48 @@ async fn a_mailbox_larger_than_the_index_stays_partly_indexed() {
     let overhead = queries("SEARCH ALL").await;
     assert_eq!(queries("SEARCH 1:120 BODY zebrafish").await, overhead);
     assert!(queries("SEARCH 121:240 BODY zebrafish").await > overhead);
+}
+
+/// Counts the queries of a first text search, beyond those of any search.
+async fn first_search_queries(rig: &Rig) -> u64 {
+    let mut client = rig.selected().await;
+    let mut counts = Vec::new();
+    for command in ["SEARCH ALL", "SEARCH ALL", "SEARCH TEXT zebrafish"] {
+        run(&mut client, command).await;
+        counts.push(rig.twin.mail_queries());
+    }
+    let found = run(&mut client, "SEARCH TEXT \"dy 345\"").await;
+    assert_eq!(found[0].trim_end(), "* SEARCH 345");
+    (counts[2] - counts[1]) - (counts[1] - counts[0])
+}
+
+#[tokio::test]
+async fn first_search_after_loading_a_dump_reads_nothing() {
+    let rig = Rig::new().await;
+    rig.add_numbered(1_100).await;
+    let cold = first_search_queries(&rig).await;
+    assert!(cold > 0);
+    let (dump, mut bytes) = (SearchIndexDump::collect(&rig.twin).await, Vec::<u8>::new());
+    dump.write(NodeId(1), 1_000, &mut bytes).unwrap();
+    assert!(bytes.is_empty());
+    dump.write(NodeId(1), u64::MAX, &mut bytes).unwrap();
+    let mut damaged = bytes.clone();
+    damaged[5_000] ^= 1;
+    for (node, input, queries) in [
+        (1, &bytes[..], 0),
+        (2, &bytes[..], cold),
+        (1, &bytes[..5_000], cold),
+        (1, &damaged[..], cold),
+    ] {
+        let restarted = rig.beside(|_| {});
+        let loaded = restarted.twin.search_index().load(NodeId(node), input);
+        assert_eq!(loaded.is_ok(), queries == 0);
+        assert_eq!(first_search_queries(&restarted).await, queries);
+    }
+
+    // The signature of a deleted message is never written.
+    let mut client = rig.selected().await;
+    run(&mut client, "STORE 7 +FLAGS (\\Deleted)").await;
+    run(&mut client, "EXPUNGE").await;
+    assert!(SearchIndexDump::collect(&rig.twin).await.is_empty());
 }

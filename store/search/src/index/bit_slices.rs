@@ -3,10 +3,12 @@
 //! Slice `n` holds bit `n` of every bitmap, so a search reads one bit per message and n-gram, and
 //! tests 64 messages per instruction.
 
+use serde::{Deserialize, Serialize};
+
 use super::segment_uids::{SEGMENT_WORDS, SegmentUids, set_bits};
 
 /// Bit matrix with one row per message, stored by column.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct BitSlices {
     /// Offset of each row's UID in the segment.
     rows: Vec<u16>,

@@ -3,11 +3,12 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use mailrook_types::Uid;
+use serde::{Deserialize, Serialize};
 
 use super::{SegmentUids, bit_slices::BitSlices};
 use crate::{
     MessageMatcher,
-    signature::{BitmapKind, sliceable_bitmaps},
+    signature::{BitmapKind, VERSION, sliceable_bitmaps},
 };
 
 /// Text that a signature summarises.
@@ -29,11 +30,11 @@ impl SignatureSource {
 }
 
 /// Signatures of some messages of a segment. Clones share the slices.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct IndexSegment([SlicedSignatures; 2]);
 
 /// Signatures from one source.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct SlicedSignatures {
     /// Messages whose signatures were added.
     added: SegmentUids,
@@ -45,6 +46,10 @@ struct SlicedSignatures {
 }
 
 impl IndexSegment {
+    /// Versions of the serialized layout and of the signatures. Deserialization does not validate, so
+    /// it is only for checksummed data of the same versions.
+    pub const FORMAT: [u8; 2] = [1, VERSION];
+
     /// Empty segment for these UIDs.
     pub fn new(uids: &SegmentUids) -> IndexSegment {
         IndexSegment(SignatureSource::ALL.map(|_| SlicedSignatures {
@@ -52,6 +57,13 @@ impl IndexSegment {
             sliced: uids.cleared(),
             slices: BTreeMap::new(),
         }))
+    }
+
+    /// Messages that have been added from either source.
+    pub fn uids(&self) -> SegmentUids {
+        let mut uids = self.0[0].added.clone();
+        uids.unite(&self.0[1].added);
+        uids
     }
 
     /// Returns those of `uids` whose signatures have not been added.
@@ -127,6 +139,21 @@ mod tests {
             bytes.extend(words.flat_map(u64::to_le_bytes));
         }
         bytes
+    }
+
+    #[test]
+    fn serialized_layout_changes_only_with_its_version() {
+        let mut signature = vec![4, 6, 0, 0b10];
+        signature.resize(3 + 64, 0);
+        let mut segment = IndexSegment::new(&SegmentUids::empty_at(Uid::MIN));
+        segment.add(SignatureSource::Message, &[(Uid::MIN, signature)]);
+        let uids = |word: u8| [vec![0, 64, word], vec![0; 63]].concat().repeat(2);
+        // Each has its kind, bitmap length, rows and words.
+        let header = [vec![0, 64, 1, 1, 0x80, 4, 0, 1], vec![0; 510]].concat();
+        let body = vec![1, 0, 1, 1, 0];
+        let expected = [uids(0b10), vec![2], header, body, uids(0), vec![0]].concat();
+        assert_eq!(postcard::to_allocvec(&segment).unwrap(), expected);
+        assert_eq!(IndexSegment::FORMAT[0], 1);
     }
 
     #[test]

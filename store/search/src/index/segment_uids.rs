@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 
 use mailrook_types::Uid;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 
 /// Number of UIDs that a segment spans. Its signatures take 32 MiB at most.
 const SEGMENT_LEN: u32 = 4_096;
@@ -109,6 +110,21 @@ impl SegmentUids {
         for (own, other) in self.words.iter_mut().zip(&other.words) {
             *own = operator(*own, *other);
         }
+    }
+}
+
+// Serde derives nothing for arrays of this length.
+impl Serialize for SegmentUids {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        (self.first, self.words.as_slice()).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for SegmentUids {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<SegmentUids, D::Error> {
+        let (first, words) = <(u32, Vec<u64>)>::deserialize(deserializer)?;
+        let words = <[u64; SEGMENT_WORDS]>::try_from(words.as_slice()).map_err(D::Error::custom)?;
+        Ok(SegmentUids { first, words })
     }
 }
 
