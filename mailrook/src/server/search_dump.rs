@@ -21,11 +21,15 @@ const FILE_NAME: &str = "search-index";
 /// Writes the search index to the store's directory, using at most half of the space above the
 /// disk reserve.
 pub(super) async fn save(store: &StoreServices, dir: &Path) {
+    let status = store.node.status();
+    // Signatures reveal the words of a message, and a front-end or drained node stores no mail.
+    if status.groups.is_empty() {
+        return;
+    }
     let dump = SearchIndexDump::collect(&store.client).await;
     if dump.is_empty() {
         return;
     }
-    let status = store.node.status();
     let spare_bytes = status
         .disk_free_bytes
         .saturating_sub(status.disk_reserve_bytes);
