@@ -1,4 +1,7 @@
-//! Realistic mail, generated from a seed.
+//! Mail generated from a seed.
+//!
+//! [`Correspondence`] compresses and repeats like real mail. [`Corpus`] has real sizes and
+//! structures, but few words and no repeated attachments:
 //!
 //! Median size about 8 KB, one message in ten above 50 KB, a few of 1 MB and more. Two thirds have
 //! HTML beside the text, one in six an attachment; a fifth of the texts is not ASCII, in five
@@ -11,6 +14,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 
 mod correspondence;
+mod headers;
 mod vocabulary;
 mod words;
 
@@ -96,9 +100,7 @@ impl Corpus {
     /// Draws a size: log-normal around 6.5 KB of content (headers bring the median to 8 KB), at
     /// most 6 MB.
     fn size(&mut self) -> usize {
-        let (u, v): (f64, f64) = (self.random.random_range(1e-9..1.0), self.random.random());
-        let normal = (-2.0 * u.ln()).sqrt() * (std::f64::consts::TAU * v).cos();
-        let size = 6_500.0 * (1.35 * normal).exp();
+        let size = log_normal(&mut self.random, 6_500.0, 1.35);
         // One in 150 carries photographs or a document.
         let size = if self.random.random_ratio(1, 150) {
             size.max(400_000.0) * 2.5
@@ -277,6 +279,13 @@ impl Corpus {
         ));
         (id, head)
     }
+}
+
+/// Draws from a log-normal distribution, by the Box-Muller transform.
+fn log_normal(random: &mut StdRng, median: f64, sigma: f64) -> f64 {
+    let (u, v): (f64, f64) = (random.random_range(1e-9..1.0), random.random());
+    let normal = (-2.0 * u.ln()).sqrt() * (std::f64::consts::TAU * v).cos();
+    median * (sigma * normal).exp()
 }
 
 fn push_parts(bytes: &mut Vec<u8>, boundary: &str, parts: &[(String, &'static str, Vec<u8>)]) {

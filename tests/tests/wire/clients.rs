@@ -218,7 +218,8 @@ fn javamail_and_libetpan_read_what_python_reads() {
         !work.fixture.server.is_peer(),
         "[skip: the peer has no UTF8=ACCEPT]"
     );
-    let (mut corpus, mut correspondence) = (Corpus::new(4), Correspondence::new(4));
+    // With this seed, the first messages include a forward and both encodings of file names.
+    let (mut corpus, mut correspondence) = (Corpus::new(4), Correspondence::new(5));
     let count = match env::var_os("MAILROOK_LONG") {
         Some(_) => 600,
         None => 60,
