@@ -1,6 +1,6 @@
 //! The benchmark: the same loads on Postfix with Dovecot and on Mailrook, in turn, in one run.
 //!
-//! Rules: A B A B A B and medians; fsync on for both; no TLS on either; the peer's best
+//! Rules: A B A B A B and medians; fsync on for both; TLS on both or neither; the peer's best
 //! setup counts; the load generator's own processor time is printed, to show when it was the limit;
 //! the machine is named. A load that fills mailboxes starts every server afresh in every round.
 //!
@@ -10,12 +10,14 @@
 //! as the cluster grows). `size` measures one server as its mailboxes and its directory
 //! grow, `backup` what backups and restores cost, `migration` moving in from Dovecot, `jmap`
 //! JMAP beside Cyrus, and `ldap` syncs and logins with slapd. `instructions` counts the server's
-//! instructions per operation, which do not depend on the machine's load.
+//! instructions per operation, which do not depend on the machine's load. `calibration` compares
+//! the generated mail with real mail.
 //!
 //! *Architecture Invariant:* no crate depends on this one, and it shares no code with the crates that
 //! it measures. Tools that tests also need belong in `mailrook-tests`.
 
 mod backup;
+mod calibration;
 mod callgrind;
 mod catch_up;
 mod cluster;
@@ -27,7 +29,9 @@ mod instructions;
 mod jmap;
 mod latency;
 mod ldap;
+mod leaders;
 pub mod loads;
+mod mail_sets;
 mod migration;
 mod moves;
 mod outgoing;
@@ -35,6 +39,7 @@ mod proxy;
 mod sample;
 mod scrub;
 mod size;
+mod storage;
 mod stored_mail;
 mod survive;
 mod system;
@@ -50,6 +55,7 @@ use std::time::Instant;
 use mailrook_tests::peer::install;
 
 pub use backup::{BACKUP_PARTS, BackupOptions, measure_backups};
+pub use calibration::check_corpus;
 pub use catch_up::measure_catch_up;
 pub use cluster::{Bursts, cluster_table, measure_bursts, measure_idle};
 pub use come_back::{FrontEndLoss, StandStill, come_back_table, measure_come_back};
@@ -59,7 +65,6 @@ pub use instructions::measure_instructions;
 pub use jmap::{JmapOptions, measure_jmap};
 pub use latency::measure_latency;
 pub use ldap::measure_ldap;
-pub use migration::{MIGRATION_PARTS, measure_migration};
 pub use moves::{Moves, measure_moves, moves_table};
 pub use outgoing::{PARTS, measure_outgoing};
 pub use proxy::{
@@ -71,7 +76,7 @@ pub use scrub::measure_scrub;
 pub use size::{SIZE_PARTS, SizeOptions, measure_size};
 pub use stored_mail::{measure_garbage_collection, measure_start_up};
 pub use survive::{Blow, Stalls, Work, measure_survival, survival_table};
-pub use system::{Kind, System, disk_bytes};
+pub use system::{Kind, System};
 pub use table::{Row, json, markdown};
 pub use trace::measure_trace;
 
@@ -80,7 +85,7 @@ use loads::{Fresh, Load};
 /// Options of a run.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Names of loads; empty for all.
+    /// Names of loads; empty for those of the main table.
     pub only: Vec<String>,
     /// Does a tenth of the work: this checks that a load runs, and not its speed.
     pub quick: bool,
@@ -98,18 +103,24 @@ pub struct Options {
     pub folder: PathBuf,
 }
 
-/// Runs the loads; returns all results in order.
-pub fn run(options: &Options, progress: &mut dyn Write) -> io::Result<Vec<Row>> {
-    let chosen: Vec<&Load> = loads::ALL
+/// Name and description of every load.
+pub fn list_loads() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let migrations = migration::ALL.iter().map(|load| (load.name, load.what));
+    loads::ALL
         .iter()
-        .filter(|l| options.only.is_empty() || options.only.iter().any(|n| n == l.name))
-        .collect();
-    if let Some(unknown) = options
-        .only
-        .iter()
-        .find(|n| loads::ALL.iter().all(|l| l.name != n.as_str()))
-    {
-        let names: Vec<_> = loads::ALL.iter().map(|l| l.name).collect();
+        .map(|load| (load.name, load.what))
+        .chain(migrations)
+}
+
+/// Runs the loads, and adds their results to `rows`. A failed load does not stop the others, and
+/// is named in the error.
+pub fn run(options: &Options, rows: &mut Vec<Row>, progress: &mut dyn Write) -> io::Result<()> {
+    let names: Vec<_> = list_loads().map(|(name, _)| name).collect();
+    let chosen = match &options.only[..] {
+        [] => loads::MAIN.to_vec(),
+        only => only.iter().map(String::as_str).collect(),
+    };
+    if let Some(unknown) = chosen.iter().find(|name| !names.contains(name)) {
         return Err(io::Error::other(format!(
             "no load `{unknown}`; there are {}",
             names.join(", ")
@@ -119,22 +130,44 @@ pub fn run(options: &Options, progress: &mut dyn Write) -> io::Result<Vec<Row>> 
     if !options.mailrook_only {
         install()?;
     }
-    let mut rows = Vec::new();
-    for load in chosen {
-        let (kinds, begin) = (kinds_of(load, options), Instant::now());
+    let mut failures = Vec::new();
+    for name in chosen {
+        let begin = Instant::now();
+        match run_load(name, options, rows, progress) {
+            Ok(()) => writeln!(progress, "{name}: took {} s", begin.elapsed().as_secs())?,
+            Err(error) => {
+                writeln!(progress, "{name} failed: {error}")?;
+                failures.push(name);
+            }
+        }
+    }
+    if !failures.is_empty() {
+        return Err(io::Error::other(format!(
+            "failed loads: {}",
+            failures.join(", ")
+        )));
+    }
+    Ok(())
+}
+
+fn run_load(
+    name: &str,
+    options: &Options,
+    rows: &mut Vec<Row>,
+    progress: &mut dyn Write,
+) -> io::Result<()> {
+    if let Some(load) = loads::ALL.iter().find(|load| load.name == name) {
+        let kinds = kinds_of(load, options);
         let samples = match load.fresh {
-            Fresh::EachRound => fresh_each_round(load, &kinds, options, progress)?,
+            Fresh::EachRound => fresh_each_round(load, &kinds, options.rounds, options, progress)?,
+            Fresh::SingleRound => fresh_each_round(load, &kinds, 1, options, progress)?,
             Fresh::Once => prepared_once(load, &kinds, options, progress)?,
         };
-        table::collect(load.name, load.own, samples, &mut rows);
-        writeln!(
-            progress,
-            "{}: took {} s",
-            load.name,
-            begin.elapsed().as_secs()
-        )?;
+        table::collect(load.name, load.own, samples, rows);
+    } else if let Some(load) = migration::ALL.iter().find(|load| load.name == name) {
+        table::collect(load.name, Kind::Mailrook, (load.run)(options)?, rows);
     }
-    Ok(rows)
+    Ok(())
 }
 
 fn check_baseline(options: &Options) -> io::Result<()> {
@@ -176,11 +209,12 @@ type Measured = Vec<(Kind, Sample)>;
 fn fresh_each_round(
     load: &Load,
     kinds: &[Kind],
+    rounds: usize,
     options: &Options,
     progress: &mut dyn Write,
 ) -> io::Result<Measured> {
     let mut measured = Vec::new();
-    for round in 1..=options.rounds {
+    for round in 1..=rounds {
         for &kind in kinds {
             let folder = folder_of(options, kind);
             let mut system = start(load, kind, options)?;
@@ -269,4 +303,42 @@ fn said(load: &Load, kind: Kind, error: io::Error) -> io::Error {
         error.kind(),
         format!("{} on {}: {error}", load.name, kind.name()),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn main_table_names_existing_loads() {
+        for main in loads::MAIN {
+            assert!(list_loads().any(|(name, _)| name == *main), "{main}");
+        }
+    }
+
+    #[test]
+    #[ignore = "needs --long"]
+    fn loads_with_special_setups_run_on_both_servers() {
+        let folder = tempfile::tempdir().unwrap();
+        // Dovecot's unprivileged processes must be able to enter it.
+        fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755)).unwrap();
+        let options = Options {
+            only: ["single-reads", "slow-disk", "tls", "idle", "disk"]
+                .map(String::from)
+                .into(),
+            quick: true,
+            peer_only: false,
+            mailrook_only: false,
+            peers: Vec::new(),
+            baseline: None,
+            rounds: 1,
+            folder: folder.path().to_owned(),
+        };
+        let (mut rows, mut output) = (Vec::new(), io::stderr());
+        run(&options, &mut rows, &mut output).unwrap();
+        writeln!(output, "{}", markdown(&rows, 1)).unwrap();
+        assert_eq!(rows.iter().filter(|row| row.ratio().is_some()).count(), 11);
+    }
 }

@@ -12,21 +12,21 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use benchmark::{
-    BACKUP_PARTS, BackupOptions, Event, FrontEndLoss, JmapOptions, Kind, MIGRATION_PARTS, Options,
-    PARTS, SIZE_PARTS, SIZES, SizeOptions, cluster_table, come_back_table, fail_over_table,
-    growth_table, idle_connections_table, json, loads, markdown, measure_backups, measure_bursts,
-    measure_catch_up, measure_come_back, measure_fail_over, measure_garbage_collection,
-    measure_growth, measure_idle, measure_idle_connections, measure_instructions, measure_jmap,
-    measure_latency, measure_ldap, measure_migration, measure_moves, measure_outgoing,
-    measure_scrub, measure_size, measure_start_up, measure_survival, measure_trace, measure_ways,
-    moves_table, run, survival_table, ways_table,
+    BACKUP_PARTS, BackupOptions, Event, FrontEndLoss, JmapOptions, Kind, Options, PARTS,
+    SIZE_PARTS, SIZES, SizeOptions, check_corpus, cluster_table, come_back_table, fail_over_table,
+    growth_table, idle_connections_table, json, list_loads, loads, markdown, measure_backups,
+    measure_bursts, measure_catch_up, measure_come_back, measure_fail_over,
+    measure_garbage_collection, measure_growth, measure_idle, measure_idle_connections,
+    measure_instructions, measure_jmap, measure_latency, measure_ldap, measure_moves,
+    measure_outgoing, measure_scrub, measure_size, measure_start_up, measure_survival,
+    measure_trace, measure_ways, moves_table, run, survival_table, ways_table,
 };
 use mailrook_tests::harness::raise_file_limit;
 
 const HELP: &str = "\
 Runs the same loads on Postfix with Dovecot and on Mailrook and prints a table with ratios.
 
-Usage: mailrook-bench [--only NAME]… [--quick] [--peer-only | --mailrook-only] [--peer SETUP]… [--baseline FILE]
+Usage: mailrook-bench [--only NAME… | --all] [--quick] [--peer-only | --mailrook-only] [--peer SETUP]… [--baseline FILE]
                       [--rounds N] [--json FILE] [--dir DIR] [--list]
        mailrook-bench --instructions [--only NAME]… [--quick] [--baseline FILE] [--dir DIR]
        mailrook-bench fail-over [TIMES] [kill|cut|restart]…
@@ -34,7 +34,7 @@ Usage: mailrook-bench [--only NAME]… [--quick] [--peer-only | --mailrook-only]
        mailrook-bench cluster [TIMES]
        mailrook-bench catch-up [MEGABYTES [ROUNDS]]
        mailrook-bench moves [ROUNDS]
-       mailrook-bench migration [ROUNDS] [migrate|import|proxy]…
+       mailrook-bench corpus
        mailrook-bench survive [TIMES]
        mailrook-bench proxy [ROUNDS] [ways|idle]…
        mailrook-bench outgoing [ROUNDS] [relay|take-over|inbound]…
@@ -49,14 +49,15 @@ Usage: mailrook-bench [--only NAME]… [--quick] [--peer-only | --mailrook-only]
        mailrook-bench jmap [--rounds N] [--messages N] [--dir DIR]
        mailrook-bench backup [ROUNDS] [mail|account|deliveries]… [--quick] [--dir DIR]
 
-  --only NAME      this load (may be given several times); --list names them
+  --only NAME      this load (may be given several times, or with commas); --list names them, with * for the default ones
+  --all            every load
   --quick          a tenth of the work, one round: whether it runs, not how fast
   --peer-only      without Mailrook
   --mailrook-only  without Postfix and Dovecot
   --peer SETUP     only this setup of Dovecot, in the loads that have it (may be given several times):
-                   maildir, mdbox, maildir-reused, mdbox-reused, mdbox-xapian, mdbox-zstd
+                   maildir, mdbox, maildir-reused, mdbox-reused, mdbox-xapian, mdbox-zstd, mdbox-hibernating
   --baseline FILE  also measure this Mailrook binary, such as an earlier release
-  --instructions   count Mailrook's instructions per operation with valgrind instead, for reading, mixed, lmtp-4k and append;
+  --instructions   count Mailrook's instructions per operation with valgrind instead, for reading, mixed, lmtp-4k, append and lmtp-real;
                    needs neither the peer nor root; with --dir, the profiles stay there as callgrind.out.*
   --rounds N       rounds of each (3)
   --json FILE      where the figures go (mailrook-bench.json)
@@ -70,8 +71,7 @@ leads the account against another one (`ways`, 3 rounds), and the memory of 20,0
 bursts during which a leader is killed, what idle nodes cost, and how fast they are beside the peer. Root is needed for their
 network namespaces. `outgoing` measures submitted mail until a remote has it beside Postfix (`relay`), a dead front end's queue until another one
 sends it (`take-over`), and mail in with all checks beside rspamd (`inbound`), 3 rounds each. `moves` moves a mailbox of 10,000 messages beside `doveadm backup`.
-`migration` measures a migration beside `doveadm sync`, a Maildir import beside `doveadm import`, and proxied IMAP beside Dovecot's proxy
-(3 rounds).
+`corpus` checks that the generated mail compresses, repeats and indexes like real mail.
 `growth` measures what a node costs in clusters of 3, 5, 7 and 12 nodes, or of these sizes, with the same small load on each node:
 medians of N windows of ten seconds (3).
 `latency` measures FETCH of so many small messages (1,000), of their headers and of one of 5 MB, in round trips of 50 ms between
@@ -204,7 +204,8 @@ fn cluster(arguments: &[String]) -> io::Result<()> {
         folder: folder.path().to_owned(),
     };
     raise_file_limit()?;
-    let rows = run(&options, &mut io::stderr())?;
+    let mut rows = Vec::new();
+    run(&options, &mut rows, &mut io::stderr())?;
     println!("{}", markdown(&rows, options.rounds));
     Ok(())
 }
@@ -283,14 +284,6 @@ fn rounds_and_parts(
         }
     }
     Ok((rounds, parts))
-}
-
-fn migration(arguments: &[String]) -> io::Result<()> {
-    let (rounds, parts) = rounds_and_parts(arguments, &MIGRATION_PARTS)?;
-    raise_file_limit()?;
-    let rows = measure_migration(rounds, &parts, &mut io::stderr())?;
-    println!("{}", markdown(&rows, rounds));
-    Ok(())
 }
 
 fn outgoing(arguments: &[String]) -> io::Result<()> {
@@ -476,7 +469,7 @@ fn bench() -> io::Result<()> {
         Some(("cluster", rest)) => return cluster(rest),
         Some(("catch-up", rest)) => return catch_up(rest),
         Some(("moves", rest)) => return moves(rest),
-        Some(("migration", rest)) => return migration(rest),
+        Some(("corpus", [])) => return check_corpus(&mut io::stdout()),
         Some(("survive", rest)) => return survive(rest),
         Some(("proxy", rest)) => return proxy(rest),
         Some(("outgoing", rest)) => return outgoing(rest),
@@ -513,7 +506,8 @@ fn bench() -> io::Result<()> {
                 .ok_or_else(|| io::Error::other(format!("{argument} wants a value")))
         };
         match argument.as_str() {
-            "--only" => options.only.push(value()?),
+            "--only" => options.only.extend(value()?.split(',').map(String::from)),
+            "--all" => options.only = list_loads().map(|(name, _)| name.to_owned()).collect(),
             "--quick" => (options.quick, options.rounds) = (true, 1),
             "--instructions" => instructions = true,
             "--peer-only" => options.peer_only = true,
@@ -524,9 +518,14 @@ fn bench() -> io::Result<()> {
             "--json" => json_file = PathBuf::from(value()?),
             "--dir" => options.folder = PathBuf::from(value()?),
             "--list" => {
-                loads::ALL
-                    .iter()
-                    .for_each(|l| println!("{:14} {}", l.name, l.what));
+                for (name, what) in list_loads() {
+                    let mark = if loads::MAIN.contains(&name) {
+                        '*'
+                    } else {
+                        ' '
+                    };
+                    println!("{mark} {name:17} {what}");
+                }
                 return Ok(());
             }
             "--help" | "-h" => {
@@ -545,12 +544,16 @@ fn bench() -> io::Result<()> {
         println!("{}", measure_instructions(&options, &mut io::stderr())?);
         return Ok(());
     }
-    let rows = run(&options, &mut io::stderr())?;
+    let mut rows = Vec::new();
+    let result = run(&options, &mut rows, &mut io::stderr());
+    if rows.is_empty() {
+        return result;
+    }
     println!("{}", markdown(&rows, options.rounds));
     fs::write(
         &json_file,
         serde_json::to_string_pretty(&json(&rows, options.rounds))?,
     )?;
     eprintln!("figures of every round: {}", json_file.display());
-    Ok(())
+    result
 }

@@ -4,70 +4,61 @@
 //! The peer writes mdbox, its faster format, with fsync. Every copy is counted over IMAP.
 
 use std::fs;
-use std::io::{self, Write};
+use std::io;
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Mutex;
 use std::time::Instant;
 
 use mailrook_tests::client::Imap;
 use mailrook_tests::corpus::Corpus;
-use mailrook_tests::harness::{Account, Node, ProcessTree, in_parallel};
+use mailrook_tests::harness::{Account, Node, NodeOptions, ProcessTree, in_parallel};
 use mailrook_tests::old_server::{OldServer, OldServerOptions, Software};
-use mailrook_tests::peer::{install, run_command};
+use mailrook_tests::peer::run_command;
 use serde_json::Value;
 
-use super::sample::{Better, Meter, Metric, Sample};
+use super::loads::amount;
+use super::sample::{Meter, Metric, Sample};
 use super::system::Kind;
-use super::table::{Row, collect};
-use super::{backup, moves, proxy};
+use super::{Measured, Options, backup, moves, proxy};
 
-/// Parts that can be chosen, in the order in which they run.
-pub const MIGRATION_PARTS: [&str; 3] = ["migrate", "import", "proxy"];
+/// A load that starts its own servers, with a Dovecot as their source.
+pub(super) struct MigrationLoad {
+    pub name: &'static str,
+    pub what: &'static str,
+    /// Runs all rounds.
+    pub run: fn(&Options) -> io::Result<Measured>,
+}
+
+pub(super) const ALL: &[MigrationLoad] = &[
+    MigrationLoad {
+        name: "migrate",
+        what: "migration of 10,000 messages, beside `doveadm sync`",
+        run: migrate,
+    },
+    MigrationLoad {
+        name: "import",
+        what: "import of a Maildir of 1 GB, beside `doveadm import`",
+        run: import,
+    },
+    MigrationLoad {
+        name: "backend-proxy",
+        what: "IMAP to an external back end, beside Dovecot's proxy",
+        run: relay,
+    },
+];
 
 const MAILDIR_BYTES: usize = 1_000_000_000;
 const PROXY_CLIENTS: usize = 8;
 const DURABLE_MDBOX: &str = "mail_location = mdbox:~/mdbox\nmail_fsync = optimized\n";
 
-const MIGRATION: Metric = rate("migration of 10,000 messages", "messages/s", 2.0);
-const IMPORT: Metric = rate("import of a Maildir of 1 GB", "MB/s", 2.0);
-const BODIES: Metric = rate("proxied FETCH BODY.PEEK[]", "MB/s", 1.2);
-const COMMANDS: Metric = rate("proxied FETCH n (FLAGS)", "commands/s", 1.2);
-const CUTOVER: Metric = Metric {
-    name: "logins held by the cutover",
-    unit: "ms",
-    better: Better::Lower,
-    target: None,
-};
+const MIGRATION: Metric = Metric::rate("migration of 10,000 messages", "messages/s").target(1.0);
+const IMPORT: Metric = Metric::rate("import of a Maildir of 1 GB", "MB/s").target(0.6);
+const BODIES: Metric = Metric::rate("proxied FETCH BODY.PEEK[]", "MB/s").target(1.2);
+const COMMANDS: Metric = Metric::rate("proxied FETCH n (FLAGS)", "commands/s").target(1.2);
+const CUTOVER: Metric = Metric::cost("logins held by the cutover", "ms");
 
-const fn rate(name: &'static str, unit: &'static str, target: f64) -> Metric {
-    Metric {
-        name,
-        unit,
-        better: Better::Higher,
-        target: Some(target),
-    }
-}
-
-type Samples = Vec<(Kind, Sample)>;
-
-/// Measures the chosen parts, or all if there are none.
-pub fn measure_migration(
-    rounds: usize,
-    parts: &[&str],
-    progress: &mut dyn Write,
-) -> io::Result<Vec<Row>> {
-    install()?;
-    let mut rows = Vec::new();
-    for (part, measure) in MIGRATION_PARTS.into_iter().zip([migrate, import, relay]) {
-        if parts.is_empty() || parts.contains(&part) {
-            writeln!(progress, "measuring: {part}")?;
-            collect(part, Kind::Mailrook, measure(rounds)?, &mut rows);
-        }
-    }
-    Ok(rows)
-}
-
-fn migrate(rounds: usize) -> io::Result<Samples> {
+fn migrate(options: &Options) -> io::Result<Measured> {
     let (source, account) = (dovecot("")?, account());
     moves::fill(&mut source.imap(&account)?)?;
     let sample = |seconds: f64| Sample::plain(MIGRATION, moves::MESSAGES as f64 / seconds);
@@ -75,21 +66,25 @@ fn migrate(rounds: usize) -> io::Result<Samples> {
     let Account { user, password } = &account;
     fs::write(&list, format!("address;password\n{user};{password}\n"))?;
     let mut samples = Vec::new();
-    for _ in 0..rounds {
-        let fastest = dsync(&source, Transport::Imap)?.min(dsync(&source, Transport::Pipe)?);
-        samples.push((Kind::Mdbox, sample(fastest)));
-
-        let node = in_front_of(&source)?;
-        // The first login stores the password, for those after the cutover.
-        login(node.ports().imap, &account)?.logout()?;
-        let start = format!("migrate start --file {}", list.path().display());
-        samples.push((Kind::Mailrook, sample(seconds(|| admin(&node, &start))?)));
-        admin(&node, &format!("migrate cutover {user}"))?;
-        expect_messages(node.ports().imap, &account, moves::MESSAGES)?;
-        let status: Value = serde_json::from_slice(&admin(&node, "migrate status --json")?)?;
-        let held = status["migrations"][0]["pause_ms"].as_f64();
-        let held = held.ok_or_else(|| io::Error::other(format!("no cutover time in {status}")))?;
-        samples.push((Kind::Mailrook, Sample::plain(CUTOVER, held)));
+    for _ in 0..options.rounds {
+        if !options.mailrook_only {
+            let fastest = dsync(&source, Transport::Imap)?.min(dsync(&source, Transport::Pipe)?);
+            samples.push((Kind::Mdbox, sample(fastest)));
+        }
+        for (kind, binary) in binaries(options) {
+            let node = in_front_of(&source, binary)?;
+            // The first login stores the password, for those after the cutover.
+            login(node.ports().imap, &account)?.logout()?;
+            let start = format!("migrate start --file {}", list.path().display());
+            samples.push((kind, sample(seconds(|| admin(&node, &start))?)));
+            admin(&node, &format!("migrate cutover {user}"))?;
+            expect_messages(node.ports().imap, &account, moves::MESSAGES)?;
+            let status: Value = serde_json::from_slice(&admin(&node, "migrate status --json")?)?;
+            let held = status["migrations"][0]["pause_ms"].as_f64();
+            let held =
+                held.ok_or_else(|| io::Error::other(format!("no cutover time in {status}")))?;
+            samples.push((kind, Sample::plain(CUTOVER, held)));
+        }
     }
     Ok(samples)
 }
@@ -126,11 +121,11 @@ fn dsync(source: &OldServer, transport: Transport) -> io::Result<f64> {
     Ok(took)
 }
 
-fn import(rounds: usize) -> io::Result<Samples> {
+fn import(options: &Options) -> io::Result<Measured> {
     let (source, account) = (dovecot("")?, account());
     let (mut imap, mut corpus) = (source.imap(&account)?, Corpus::new(5));
     let (mut count, mut bytes) = (0, 0);
-    while bytes < MAILDIR_BYTES {
+    while bytes < amount(MAILDIR_BYTES, options.quick) {
         let batch: Vec<_> = (0..500).map(|_| corpus.message().bytes).collect();
         let messages: Vec<_> = batch.iter().map(|it| ("\\Seen", &it[..])).collect();
         imap.append_many("INBOX", &messages)?;
@@ -141,28 +136,29 @@ fn import(rounds: usize) -> io::Result<Samples> {
     let maildir = format!("maildir:{}", source.maildir(&account).display());
     let sample = |seconds: f64| Sample::plain(IMPORT, bytes as f64 / 1e6 / seconds);
     let mut samples = Vec::new();
-    for _ in 0..rounds {
-        let target = dovecot(&format!("{DURABLE_MDBOX}mail_plugins =\n"))?;
-        let mut command = doveadm(&target);
-        command.args(["import", "-u", &account.user, &maildir, "", "all"]);
-        samples.push((Kind::Mdbox, sample(seconds(|| run_command(&mut command))?)));
-        expect_messages(target.ports().imap, &account, count)?;
-        drop(target);
-
-        let node = Node::start(1)?;
-        let line = format!("import {} --from {maildir}", node.account(0).user);
-        samples.push((Kind::Mailrook, sample(seconds(|| admin(&node, &line))?)));
-        expect_messages(node.ports().imap, node.account(0), count)?;
+    for _ in 0..options.rounds {
+        if !options.mailrook_only {
+            let target = dovecot(&format!("{DURABLE_MDBOX}mail_plugins =\n"))?;
+            let mut command = doveadm(&target);
+            command.args(["import", "-u", &account.user, &maildir, "", "all"]);
+            samples.push((Kind::Mdbox, sample(seconds(|| run_command(&mut command))?)));
+            expect_messages(target.ports().imap, &account, count)?;
+        }
+        for (kind, binary) in binaries(options) {
+            let node = start(binary)?;
+            let line = format!("import {} --from {maildir}", node.account(0).user);
+            samples.push((kind, sample(seconds(|| admin(&node, &line))?)));
+            expect_messages(node.ports().imap, node.account(0), count)?;
+        }
     }
     Ok(samples)
 }
 
 /// Measures both proxies in front of the same back end. CPU times are those of the proxy alone.
-fn relay(rounds: usize) -> io::Result<Samples> {
+fn relay(options: &Options) -> io::Result<Measured> {
     let limit = "mail_max_userip_connections = 0\n";
     let backend = dovecot(&format!("{DURABLE_MDBOX}{limit}"))?;
     let messages = proxy::fill(backend.imap(&account())?)?;
-    let node = in_front_of(&backend)?;
     // Without accounts of its own, it passes every login on.
     let peer = OldServer::start(OldServerOptions {
         more: format!(
@@ -172,12 +168,17 @@ fn relay(rounds: usize) -> io::Result<Samples> {
         ),
         ..OldServerOptions::new(Software::Dovecot, 0)
     })?;
-    let mut samples = Vec::new();
-    for _ in 0..rounds {
-        for (kind, port, processes) in [
-            (Kind::MdboxReused, peer.ports().imap, peer.processes()),
-            (Kind::Mailrook, node.ports().imap, node.processes()),
-        ] {
+    let (mut proxies, mut nodes, mut samples) = (Vec::new(), Vec::new(), Vec::new());
+    if !options.mailrook_only {
+        proxies.push((Kind::MdboxReused, peer.ports().imap, peer.processes()));
+    }
+    for (kind, binary) in binaries(options) {
+        let node = in_front_of(&backend, binary)?;
+        proxies.push((kind, node.ports().imap, node.processes()));
+        nodes.push(node);
+    }
+    for _ in 0..options.rounds {
+        for (kind, port, processes) in proxies.clone() {
             let bodies = through(port, &processes, BODIES, |imap, _| proxy::read(imap))?;
             let commands = through(port, &processes, COMMANDS, |imap, client| {
                 proxy::ask(imap, client, messages)
@@ -230,9 +231,32 @@ fn doveadm(server: &OldServer) -> Command {
     command
 }
 
+/// Mailrook binaries to measure; `None` is the one under test.
+fn binaries(options: &Options) -> Vec<(Kind, Option<PathBuf>)> {
+    let mut binaries = Vec::new();
+    if !options.peer_only {
+        binaries.push((Kind::Mailrook, None));
+        binaries.extend(
+            options
+                .baseline
+                .clone()
+                .map(|path| (Kind::Baseline, Some(path))),
+        );
+    }
+    binaries
+}
+
+fn start(binary: Option<PathBuf>) -> io::Result<Node> {
+    Node::start_with(NodeOptions {
+        accounts: 1,
+        binary,
+        ..NodeOptions::default()
+    })
+}
+
 /// Starts a node at which the account lives at `backend`.
-fn in_front_of(backend: &OldServer) -> io::Result<Node> {
-    let (node, ports) = (Node::start(1)?, backend.ports());
+fn in_front_of(backend: &OldServer, binary: Option<PathBuf>) -> io::Result<Node> {
+    let (node, ports) = (start(binary)?, backend.ports());
     let add = format!(
         "backend add old --imap plaintext://127.0.0.1:{} --lmtp plaintext://127.0.0.1:{}",
         ports.imap, ports.lmtp

@@ -34,6 +34,32 @@ pub struct Metric {
     pub target: Option<f64>,
 }
 
+impl Metric {
+    /// A metric whose higher values are better.
+    pub const fn rate(name: &'static str, unit: &'static str) -> Self {
+        Self {
+            name,
+            unit,
+            better: Better::Higher,
+            target: None,
+        }
+    }
+
+    /// A metric whose lower values are better.
+    pub const fn cost(name: &'static str, unit: &'static str) -> Self {
+        Self {
+            better: Better::Lower,
+            ..Self::rate(name, unit)
+        }
+    }
+
+    /// Sets the target ratio.
+    pub const fn target(mut self, ratio: f64) -> Self {
+        self.target = Some(ratio);
+        self
+    }
+}
+
 /// A value of one round.
 #[derive(Debug, Clone, Serialize)]
 pub struct Sample {
@@ -234,7 +260,7 @@ impl Reading {
     }
 }
 
-/// Processor time in a second of a server that has nothing left to do, in ms.
+/// Processor time in a second of a process that has nothing left to do, in ms.
 const IDLE_CPU_MS: u64 = 50;
 /// Longest wait for a server to become idle.
 const SETTLE_SECONDS_MAX: usize = 120;
@@ -242,9 +268,9 @@ const SETTLE_SECONDS_MAX: usize = 120;
 /// Waits until the server has done its deferred work: flushes, compactions, purges.
 pub fn settle(processes: &ProcessTree) {
     for _ in 0..SETTLE_SECONDS_MAX {
-        let before = processes.usage().cpu_ms;
+        let before = processes.usage();
         thread::sleep(Duration::from_secs(1));
-        if processes.usage().cpu_ms <= before + IDLE_CPU_MS {
+        if processes.usage().cpu_ms <= before.cpu_ms + IDLE_CPU_MS * before.processes as u64 {
             return;
         }
     }

@@ -2,15 +2,24 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use mailrook_tests::client::Imap;
+use mailrook_tests::client::{Imap, tls_config};
 use mailrook_tests::cluster::Control;
-use mailrook_tests::harness::{Account, Node, NodeOptions, Ports, ProcessTree};
-use mailrook_tests::peer::{Peer, PeerOptions};
+use mailrook_tests::harness::{Account, Node, NodeOptions, Ports, ProcessTree, free_ports};
+use mailrook_tests::peer::{Peer, PeerOptions, certificates};
+use rustls::ClientConfig;
+use rustls::client::Resumption;
 
+use super::leaders::{self, Role};
 use super::xapian;
+
+/// Moves idle sessions to one process. It needs access to `imap-master` to wake them.
+const HIBERNATION: &str = "imap_hibernate_timeout = 1s\n\
+    service imap-hibernate {\n unix_listener imap-hibernate {\n user = mail\n }\n}\n\
+    service imap {\n unix_listener imap-master {\n user = $default_internal_user\n }\n}\n";
 
 /// Server variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,6 +36,8 @@ pub enum Kind {
     MdboxXapian,
     /// Like [`Kind::Mdbox`], with mail compressed by zstd.
     MdboxZstd,
+    /// Like [`Kind::Mdbox`], with hibernation of idle sessions.
+    MdboxHibernating,
     /// `mailrook dev`.
     Mailrook,
     /// `mailrook dev --nodes 3`: three processes on this machine, three replicas of everything;
@@ -46,6 +57,7 @@ impl Kind {
             "mdbox-reused" => Ok(Self::MdboxReused),
             "mdbox-xapian" => Ok(Self::MdboxXapian),
             "mdbox-zstd" => Ok(Self::MdboxZstd),
+            "mdbox-hibernating" => Ok(Self::MdboxHibernating),
             _ => Err(io::Error::other(format!("unknown peer {name}; see --help"))),
         }
     }
@@ -59,6 +71,7 @@ impl Kind {
             Self::MdboxReused => "mdbox, processes reused",
             Self::MdboxXapian => "mdbox, Xapian",
             Self::MdboxZstd => "mdbox, zstd",
+            Self::MdboxHibernating => "mdbox, hibernation",
             Self::Mailrook => "Mailrook",
             Self::MailrookCluster => "Mailrook, three nodes",
             Self::Baseline => "baseline",
@@ -77,6 +90,9 @@ pub struct System {
     pub kind: Kind,
     server: Server,
     accounts: Vec<Account>,
+    /// IMAP port by account index; empty for the first node's plaintext port.
+    imap_ports: Vec<u16>,
+    tls: Option<Arc<ClientConfig>>,
 }
 
 impl System {
@@ -110,6 +126,11 @@ impl System {
                 peer.use_zstd()?;
                 Server::Peer(peer)
             }
+            Kind::MdboxHibernating => {
+                let mut peer = peer(true, false)?;
+                peer.add_settings(HIBERNATION)?;
+                Server::Peer(peer)
+            }
             Kind::Mailrook | Kind::MailrookCluster | Kind::Baseline => {
                 let options = NodeOptions {
                     data: Some(folder.to_owned()),
@@ -128,6 +149,8 @@ impl System {
             kind,
             server,
             accounts,
+            imap_ports: Vec::new(),
+            tls: None,
         })
     }
 
@@ -167,8 +190,74 @@ impl System {
 
     /// Logs in to IMAP as the account with this index.
     pub fn imap(&self, index: usize) -> io::Result<Imap> {
-        let account = self.account(index);
-        Imap::login(self.ports().imap, &account.user, &account.password)
+        let (Account { user, password }, port) = (self.account(index), self.imap_port(index));
+        match &self.tls {
+            Some(tls) => Imap::login_tls_from(Ipv4Addr::LOCALHOST, port, tls, user, password),
+            None => Imap::login(port, user, password),
+        }
+    }
+
+    /// Port that [`System::imap`] uses for an account.
+    pub(super) fn imap_port(&self, index: usize) -> u16 {
+        let chosen = self.imap_ports.get(index % self.accounts.len());
+        chosen.copied().unwrap_or(self.ports().imap)
+    }
+
+    /// Runs `load` with each IMAP session at a node in this role, if the server is a cluster.
+    pub(super) fn at_role<T>(
+        &mut self,
+        role: Role,
+        load: impl FnOnce(&Self) -> io::Result<T>,
+    ) -> io::Result<T> {
+        if self.kind != Kind::MailrookCluster {
+            return load(self);
+        }
+        self.imap_ports = leaders::imap_ports(self.node()?, role)?;
+        let result = load(self)?;
+        if std::mem::take(&mut self.imap_ports) != leaders::imap_ports(self.node()?, role)? {
+            return Err(io::Error::other(
+                "a leader changed during the measurement; repeat it",
+            ));
+        }
+        Ok(result)
+    }
+
+    /// Restarts the server. From then on, [`System::imap`] uses TLS without session resumption.
+    pub(super) fn restart_with_tls(&mut self) -> io::Result<()> {
+        let (port, ca) = match &mut self.server {
+            Server::Peer(peer) => {
+                let (port, etc) = (free_ports(1)?[0], peer.mail_folder().with_file_name("etc"));
+                certificates(&etc)?;
+                peer.add_settings(&format!(
+                    "ssl = yes\nssl_cert = <{0}/cert.pem\nssl_key = <{0}/key.pem\n\
+                     service imap-login {{\n inet_listener imaps {{\n port = {port}\n }}\n}}\n",
+                    etc.display()
+                ))?;
+                (port, etc.join("ca.pem"))
+            }
+            Server::Mailrook(node) => {
+                node.stop()?;
+                node.restart()?;
+                (node.ports().imaps, node.info().ca.clone())
+            }
+        };
+        let mut tls = tls_config(&ca)?;
+        Arc::make_mut(&mut tls).resumption = Resumption::disabled();
+        (self.imap_ports, self.tls) = (vec![port; self.accounts.len()], Some(tls));
+        Ok(())
+    }
+
+    /// Restarts Mailrook, for the last time, with another line in `[store]`. A peer is unaffected.
+    pub(super) fn restart_with_store_setting(&mut self, line: &str) -> io::Result<()> {
+        let Server::Mailrook(node) = &mut self.server else {
+            return Ok(());
+        };
+        for path in &node.info().config {
+            let config = fs::read_to_string(path)?;
+            let (head, rest) = config.split_once("[store]\n").unwrap_or((&config, ""));
+            fs::write(path, format!("{head}[store]\n{line}\n{rest}"))?;
+        }
+        node.restart_with("")
     }
 
     /// Makes this the active Sieve script of every account.
@@ -198,12 +287,14 @@ impl System {
         }
     }
 
-    /// Stops the server gracefully and starts it again on the same data.
+    /// Stops the server gracefully if it runs, and starts it again on the same data.
     pub fn restart(&mut self) -> io::Result<()> {
         match &mut self.server {
             Server::Peer(peer) => peer.restart(),
             Server::Mailrook(node) => {
-                node.stop()?;
+                if node.is_running() {
+                    node.stop()?;
+                }
                 node.restart()
             }
         }
@@ -231,7 +322,10 @@ impl System {
     pub fn stop(&mut self) -> io::Result<()> {
         match &mut self.server {
             Server::Peer(peer) => peer.stop(),
-            Server::Mailrook(node) => node.stop().map(drop),
+            Server::Mailrook(node) => match node.stop()? {
+                status if status.success() => Ok(()),
+                status => Err(io::Error::other(format!("unclean shutdown: {status}"))),
+            },
         }
     }
 
@@ -242,22 +336,4 @@ impl System {
             Server::Mailrook(node) => node.data().to_owned(),
         }
     }
-}
-
-/// Size of a folder on the disk in bytes: allocated blocks, not lengths. Files that vanish
-/// meanwhile count as empty.
-pub fn disk_bytes(folder: &Path) -> u64 {
-    let Ok(entries) = fs::read_dir(folder) else {
-        return 0;
-    };
-    entries
-        .flatten()
-        .map(|entry| match entry.metadata() {
-            Ok(data) if data.is_dir() => data.blocks() * 512 + disk_bytes(&entry.path()),
-            // `st_blocks` counts units of 512 bytes (stat(2)); each name of a file with two names
-            // counts half.
-            Ok(data) => data.blocks() * 512 / data.nlink().max(1),
-            Err(_) => 0,
-        })
-        .sum()
 }

@@ -89,7 +89,11 @@ impl Row {
     }
 
     fn ratio_of(&self, kind: Kind) -> Option<f64> {
-        let peer = self.values(self.best_peer()?).0;
+        self.ratio_to(kind, self.best_peer()?)
+    }
+
+    fn ratio_to(&self, kind: Kind, peer: Kind) -> Option<f64> {
+        let peer = self.values(peer).0;
         let own = self
             .samples
             .contains_key(&kind)
@@ -137,11 +141,11 @@ pub fn markdown(rows: &[Row], rounds: usize) -> String {
             let generator = cost(row.cost(if has_own { row.own } else { kind }, |s| {
                 s.load_cpu_ms_per_operation
             }));
-            let ratio = row
-                .ratio()
-                .filter(|_| counts)
-                .map(|r| format!("{r:.2} ×"))
-                .unwrap_or_default();
+            let ratio = match best.and_then(|_| row.ratio_to(row.own, kind)) {
+                Some(ratio) if counts => format!("{ratio:.2} ×"),
+                Some(ratio) => format!("({ratio:.2} ×)"),
+                None => String::new(),
+            };
             let wanted = row
                 .metric
                 .target
@@ -150,8 +154,13 @@ pub fn markdown(rows: &[Row], rounds: usize) -> String {
                 .unwrap_or_default();
             let _ = writeln!(
                 out,
-                "| {} | {} | {} | {} | {} | {own_figure} | {own_cost} | {generator} | {ratio} | {wanted} |",
-                row.metric.name, row.metric.unit, peer_cells[0], peer_cells[1], peer_cells[2]
+                "| `{}`: {} | {} | {} | {} | {} | {own_figure} | {own_cost} | {generator} | {ratio} | {wanted} |",
+                row.load,
+                row.metric.name,
+                row.metric.unit,
+                peer_cells[0],
+                peer_cells[1],
+                peer_cells[2]
             );
         }
         if row.samples.contains_key(&Kind::Baseline) {

@@ -48,6 +48,19 @@ impl Cluster {
     }
 }
 
+/// Returns a loopback port that relays one connection to `port`, with this round-trip time.
+pub fn delayed_port(port: u16, round_trip: Duration) -> io::Result<u16> {
+    let server = TcpStream::connect(("127.0.0.1", port))?;
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let relay_port = listener.local_addr()?.port();
+    thread::spawn(move || {
+        let (client, _) = listener.accept()?;
+        forward(client.try_clone()?, server.try_clone()?, round_trip / 2)?;
+        forward(server, client, round_trip / 2)
+    });
+    Ok(relay_port)
+}
+
 fn relay(listener: &TcpListener, address: &str, delay: Duration) {
     for caller in listener.incoming().flatten() {
         // The caller of a node that is down finds its connection closed, and dials again.

@@ -34,6 +34,7 @@ pub use disk::SmallDisk;
 pub use excuse::is_excused;
 pub use fault::Fault;
 pub use filled::{Delivered, FilledCluster};
+pub use latency::delayed_port;
 pub use member::{DISK_RESERVE_MEBIBYTES, Member, NETWORK_PORTS, PORTS};
 pub use network::Network;
 pub use probe::{Probe, Seen, Service};

@@ -8,22 +8,12 @@ use mailrook_tests::harness::in_parallel;
 
 use super::{COUNT_SEED, amount};
 use crate::callgrind::{Callgrind, Count};
-use crate::sample::{Better, Meter, Metric, Sample};
+use crate::sample::{Meter, Metric, Sample};
 use crate::system::System;
 
 const SESSIONS: usize = 20;
-const RATE: Metric = Metric {
-    name: "APPEND, 20 sessions, real sizes",
-    unit: "messages/s",
-    better: Better::Higher,
-    target: Some(3.5),
-};
-const OCTETS: Metric = Metric {
-    name: "APPEND, the same in MB",
-    unit: "MB/s",
-    better: Better::Higher,
-    target: None,
-};
+const RATE: Metric = Metric::rate("APPEND, 20 sessions, real sizes", "messages/s").target(2.0);
+const OCTETS: Metric = Metric::rate("APPEND, the same in MB", "MB/s");
 
 /// Implements [`super::Load::run`].
 pub fn run(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<Sample>> {

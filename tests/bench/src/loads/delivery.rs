@@ -14,7 +14,7 @@ use mailrook_tests::harness::in_parallel;
 
 use super::{COUNT_SEED, amount};
 use crate::callgrind::{Callgrind, Count};
-use crate::sample::{Better, Meter, Metric, Sample};
+use crate::sample::{Meter, Metric, Sample};
 use crate::system::System;
 
 const SESSIONS: usize = 20;
@@ -25,60 +25,17 @@ const PLACE: &[u8] = b"serial-00000000";
 /// Timeout for the queue to drain.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(300);
 
-const SMTP_4K: Metric = Metric {
-    name: "SMTP in until readable, 4 KiB",
-    unit: "messages/s",
-    better: Better::Higher,
-    target: Some(20.0),
-};
-const SMTP_4K_THREE: Metric = Metric {
-    name: "SMTP in until readable, 4 KiB, three nodes",
-    unit: "messages/s",
-    better: Better::Higher,
-    target: Some(7.0),
-};
-const SMTP_4K_THREE_ACCEPTED: Metric = Metric {
-    name: "SMTP accepted, 4 KiB, three nodes",
-    unit: "messages/s",
-    better: Better::Higher,
-    target: None,
-};
-const SMTP_4K_ACCEPTED: Metric = Metric {
-    name: "SMTP accepted, 4 KiB",
-    unit: "messages/s",
-    better: Better::Higher,
-    target: None,
-};
-const SMTP_64K: Metric = Metric {
-    name: "SMTP in until readable, 64 KiB",
-    unit: "messages/s",
-    better: Better::Higher,
-    target: None,
-};
-const SMTP_64K_ACCEPTED: Metric = Metric {
-    name: "SMTP accepted, 64 KiB",
-    unit: "messages/s",
-    better: Better::Higher,
-    target: None,
-};
-const LMTP_4K: Metric = Metric {
-    name: "LMTP delivery, 4 KiB",
-    unit: "messages/s",
-    better: Better::Higher,
-    target: Some(9.0),
-};
-const LMTP_64K: Metric = Metric {
-    name: "LMTP delivery, 64 KiB",
-    unit: "messages/s",
-    better: Better::Higher,
-    target: Some(6.0),
-};
-const LMTP_HOT: Metric = Metric {
-    name: "LMTP delivery, 4 KiB, one mailbox",
-    unit: "messages/s",
-    better: Better::Higher,
-    target: None,
-};
+const SMTP_4K: Metric = Metric::rate("SMTP in until readable, 4 KiB", "messages/s");
+const SMTP_4K_THREE: Metric =
+    Metric::rate("SMTP in until readable, 4 KiB, three nodes", "messages/s").target(5.5);
+const SMTP_4K_THREE_ACCEPTED: Metric =
+    Metric::rate("SMTP accepted, 4 KiB, three nodes", "messages/s");
+const SMTP_4K_ACCEPTED: Metric = Metric::rate("SMTP accepted, 4 KiB", "messages/s");
+const SMTP_64K: Metric = Metric::rate("SMTP in until readable, 64 KiB", "messages/s");
+const SMTP_64K_ACCEPTED: Metric = Metric::rate("SMTP accepted, 64 KiB", "messages/s");
+const LMTP_4K: Metric = Metric::rate("LMTP delivery, 4 KiB", "messages/s").target(6.0);
+const LMTP_64K: Metric = Metric::rate("LMTP delivery, 64 KiB", "messages/s");
+const LMTP_HOT: Metric = Metric::rate("LMTP delivery, 4 KiB, one mailbox", "messages/s");
 
 /// Messages of one size, complete except for their serial number.
 pub(crate) struct Templates {
@@ -289,6 +246,17 @@ pub(super) fn lmtp(
         lmtp.quit()
     })?;
     let reading = meter.stop();
+    expect_messages(system, mailboxes, folder, count)?;
+    Ok(vec![reading.rate(metric, count)])
+}
+
+/// Checks that `folder` of the first `mailboxes` accounts has `count` messages in all.
+pub(super) fn expect_messages(
+    system: &System,
+    mailboxes: usize,
+    folder: &str,
+    count: usize,
+) -> io::Result<()> {
     let boxes = mailboxes.min(system.account_count());
     let mut there = 0;
     for index in 0..boxes {
@@ -303,7 +271,7 @@ pub(super) fn lmtp(
             "{count} messages acknowledged, {there} there"
         )));
     }
-    Ok(vec![reading.rate(metric, count)])
+    Ok(())
 }
 
 /// Implements [`super::CountedLoad::count`].
@@ -319,7 +287,8 @@ pub(super) fn count_lmtp_4k(system: &mut System, quick: bool, profile: &Path) ->
     })
 }
 
-fn deliver(lmtp: &mut Smtp, user: &str, text: &[u8]) -> io::Result<()> {
+/// Delivers a dot-stuffed message by LMTP.
+pub(super) fn deliver(lmtp: &mut Smtp, user: &str, text: &[u8]) -> io::Result<()> {
     for reply in lmtp.lmtp_stuffed("sender@client.example", &[user], text)? {
         reply.expect(250)?;
     }

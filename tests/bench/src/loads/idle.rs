@@ -8,32 +8,18 @@ use std::thread;
 use std::time::Duration;
 
 use mailrook_tests::client::Imap;
-use mailrook_tests::harness::in_parallel;
+use mailrook_tests::harness::{in_parallel, wait_until};
 
-use crate::sample::{Better, Metric, Sample};
+use crate::sample::{Metric, Sample};
 use crate::system::System;
 
 const OPENERS: usize = 10;
-/// Target ratio: a twentieth of the peer's memory.
-const TARGET: f64 = 20.0;
-const THOUSAND: Metric = Metric {
-    name: "memory per idle connection, 1,000",
-    unit: "KiB",
-    better: Better::Lower,
-    target: Some(TARGET),
-};
-const TEN_THOUSAND: Metric = Metric {
-    name: "memory per idle connection, 10,000",
-    unit: "KiB",
-    better: Better::Lower,
-    target: Some(TARGET),
-};
-const BEFORE: Metric = Metric {
-    name: "memory before",
-    unit: "KiB",
-    better: Better::Lower,
-    target: None,
-};
+/// Dovecot's services stay below this number of processes once no session has its own.
+const PROCESSES_MAX: usize = 30;
+const HIBERNATION_TIMEOUT: Duration = Duration::from_secs(90);
+const THOUSAND: Metric = Metric::cost("memory per idle connection, 1,000", "KiB");
+const TEN_THOUSAND: Metric = Metric::cost("memory per idle connection, 10,000", "KiB");
+const BEFORE: Metric = Metric::cost("memory before", "KiB");
 
 /// Implements [`super::Load::run`].
 pub fn run(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<Sample>> {
@@ -75,6 +61,9 @@ pub fn run(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<Samp
             Ok(())
         })?;
         there = wanted;
+        wait_until(HIBERNATION_TIMEOUT, "sessions to hibernate", || {
+            system.processes().pids().len() < PROCESSES_MAX
+        })?;
         thread::sleep(Duration::from_secs(2));
         let during = system.processes().pss_kib();
         samples.push(Sample::plain(

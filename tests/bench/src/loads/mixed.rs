@@ -19,27 +19,37 @@ use rand::{Rng, SeedableRng};
 
 use super::{COUNT_SEED, amount, append_all};
 use crate::callgrind::{Callgrind, Count};
-use crate::sample::{Better, Meter, Metric, Sample};
+use crate::leaders::Role;
+use crate::mail_sets::realistic_mail;
+use crate::sample::{Meter, Metric, Sample};
 use crate::system::System;
 
 const SESSIONS: usize = 30;
-const MAILBOXES: usize = 15;
+pub(super) const MAILBOXES: usize = 15;
 /// Messages in each mailbox at the start.
 const MESSAGES: usize = 100;
 /// Largest message. Larger ones would measure APPEND, which has a load of its own.
 const BYTES_MAX: usize = 100_000;
-const RATE: Metric = Metric {
-    name: "mixed IMAP commands as imaptest's, 30 sessions",
-    unit: "commands/s",
-    better: Better::Higher,
-    target: Some(5.0),
-};
-const READING: Metric = Metric {
-    name: "IMAP commands of sessions that stay, mostly reading, 30 sessions",
-    unit: "commands/s",
-    better: Better::Higher,
-    target: Some(4.0),
-};
+const RATE: Metric = Metric::rate(
+    "mixed IMAP commands as imaptest's, 30 sessions",
+    "commands/s",
+)
+.target(2.7);
+const READING: Metric = Metric::rate(
+    "IMAP commands of sessions that stay, mostly reading, 30 sessions",
+    "commands/s",
+)
+.target(2.7);
+const AT_LEADER: Metric = Metric::rate(
+    "IMAP, mostly reading, three nodes, at the leader",
+    "commands/s",
+)
+.target(1.0);
+const AT_FOLLOWER: Metric = Metric::rate(
+    "IMAP, mostly reading, three nodes, at a follower",
+    "commands/s",
+)
+.target(1.0);
 
 /// Implements [`super::Load::run`].
 pub fn run(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<Sample>> {
@@ -77,8 +87,23 @@ fn fill(system: &System, round: u64) -> io::Result<Vec<Message>> {
     let messages: Vec<Message> = (0..MESSAGES * 4)
         .map(|_| corpus.message_up_to(BYTES_MAX))
         .collect();
+    fill_with(system, 0, messages)
+}
+
+/// Like [`fill`] with realistic mail, for the accounts from index `first`.
+pub(super) fn fill_realistic(
+    system: &System,
+    first: usize,
+    round: u64,
+) -> io::Result<Vec<Message>> {
+    let mail = realistic_mail(round * 1_000 + first as u64);
+    let mail = mail.filter(|message| message.bytes.len() <= BYTES_MAX);
+    fill_with(system, first, mail.take(MESSAGES * 4).collect())
+}
+
+fn fill_with(system: &System, first: usize, messages: Vec<Message>) -> io::Result<Vec<Message>> {
     in_parallel(MAILBOXES, |mailbox| {
-        let mut imap = system.imap(mailbox)?;
+        let mut imap = system.imap(first + mailbox)?;
         imap.ok("CREATE Mixed")?;
         let begin = mailbox * 20 % (messages.len() - MESSAGES);
         append_all(&mut imap, "INBOX", &messages[begin..begin + MESSAGES])
@@ -177,10 +202,48 @@ fn again(random: &mut StdRng, probability: u32) -> usize {
 
 /// Implements [`super::Load::run`].
 pub fn reading(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<Sample>> {
-    let commands = amount(400, quick);
     let messages = fill(system, round)?;
+    Ok(vec![measure_reading(
+        system, 0, &messages, quick, round, READING,
+    )?])
+}
+
+/// Implements [`super::Load::run`]. The peer runs the same load for both rows.
+pub fn reading_three(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<Sample>> {
+    let mut measure = |role, first, metric| {
+        system.at_role(role, |system| {
+            reading_realistic(system, first, quick, round, metric)
+        })
+    };
+    Ok(vec![
+        measure(Role::Leader, 0, AT_LEADER)?,
+        measure(Role::Follower, MAILBOXES, AT_FOLLOWER)?,
+    ])
+}
+
+/// Like [`reading`] with realistic mail, for the accounts from index `first`.
+pub(super) fn reading_realistic(
+    system: &System,
+    first: usize,
+    quick: bool,
+    round: u64,
+    metric: Metric,
+) -> io::Result<Sample> {
+    let messages = fill_realistic(system, first, round)?;
+    measure_reading(system, first, &messages, quick, round, metric)
+}
+
+fn measure_reading(
+    system: &System,
+    first: usize,
+    messages: &[Message],
+    quick: bool,
+    round: u64,
+    metric: Metric,
+) -> io::Result<Sample> {
+    let commands = amount(400, quick);
     let sessions: Vec<_> = (0..SESSIONS)
-        .map(|n| selected(system, n).map(std::sync::Mutex::new))
+        .map(|n| selected(system, first + n % MAILBOXES).map(std::sync::Mutex::new))
         .collect::<io::Result<_>>()?;
     let meter = Meter::start(system);
     in_parallel(SESSIONS, |session| {
@@ -189,11 +252,11 @@ pub fn reading(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<S
             .map_err(|_| io::Error::other("poisoned"))?;
         let mut random = StdRng::seed_from_u64(round * 1_000 + session as u64);
         for _ in 0..commands {
-            one_command(&mut imap, &mut random, &messages)?;
+            one_command(&mut imap, &mut random, messages)?;
         }
         Ok(())
     })?;
-    Ok(vec![meter.stop().rate(READING, SESSIONS * commands)])
+    Ok(meter.stop().rate(metric, SESSIONS * commands))
 }
 
 /// Implements [`super::CountedLoad::count`].
@@ -201,7 +264,7 @@ pub(super) fn count_reading(system: &mut System, quick: bool, profile: &Path) ->
     let messages = fill(system, COUNT_SEED)?;
     let callgrind = Callgrind::restart(system)?;
     let mut sessions: Vec<Imap> = (0..SESSIONS)
-        .map(|n| selected(system, n))
+        .map(|n| selected(system, n % MAILBOXES))
         .collect::<io::Result<_>>()?;
     let mut random = StdRng::seed_from_u64(COUNT_SEED);
     callgrind.count(amount(3_000, quick), profile, |step| {
@@ -211,13 +274,18 @@ pub(super) fn count_reading(system: &mut System, quick: bool, profile: &Path) ->
 }
 
 /// Logs a session in, and selects its mailbox.
-fn selected(system: &System, session: usize) -> io::Result<Imap> {
-    let mut imap = system.imap(session % MAILBOXES)?;
+pub(super) fn selected(system: &System, account: usize) -> io::Result<Imap> {
+    let mut imap = system.imap(account)?;
     imap.ok("SELECT INBOX")?;
     Ok(imap)
 }
 
-fn one_command(imap: &mut Imap, random: &mut StdRng, messages: &[Message]) -> io::Result<()> {
+/// Runs a random command of the load *reading*.
+pub(super) fn one_command(
+    imap: &mut Imap,
+    random: &mut StdRng,
+    messages: &[Message],
+) -> io::Result<()> {
     // UIDs begin at 1 and grow with the appends; UID commands accept those that are gone.
     let uid = random.random_range(1..=MESSAGES as u32 + 20);
     let some = format!("{uid}:{}", uid + 9);

@@ -4,6 +4,7 @@ mod append;
 mod bodies;
 mod delivery;
 mod disk;
+mod first_sync;
 mod idle;
 mod listing;
 pub(super) mod logins;
@@ -13,14 +14,18 @@ mod rare_word;
 mod search;
 mod sieve;
 mod single_reads;
+mod sustained;
+mod tail_latency;
+mod tls;
 
 use std::io;
 use std::path::Path;
 
 use mailrook_tests::client::Imap;
-use mailrook_tests::corpus::{Corpus, Message};
+use mailrook_tests::corpus::Message;
 
 use super::callgrind::Count;
+use super::mail_sets::realistic_mail;
 use super::sample::Sample;
 use super::system::{Kind, System};
 pub(super) use delivery::Templates;
@@ -32,6 +37,8 @@ pub enum Fresh {
     EachRound,
     /// Once, for loads that only read: to fill them each time would take longer than the load.
     Once,
+    /// Before the only round, for sizes, which do not depend on the machine's speed.
+    SingleRound,
 }
 
 /// A load.
@@ -55,11 +62,29 @@ pub struct Load {
 /// Both mailbox formats, with default processes.
 const FORMATS: &[Kind] = &[Kind::Maildir, Kind::Mdbox];
 /// Both mailbox formats, with reused processes: the fastest variants of the peer.
-const FASTEST: &[Kind] = &[
-    Kind::Maildir,
-    Kind::Mdbox,
-    Kind::MaildirReused,
-    Kind::MdboxReused,
+const FASTEST: &[Kind] = &[Kind::MaildirReused, Kind::MdboxReused];
+
+/// Command with which a client lists a mailbox.
+const LIST_MESSAGES: &str = "UID FETCH 1:* (FLAGS INTERNALDATE RFC822.SIZE ENVELOPE BODYSTRUCTURE)";
+
+/// Loads of the main table, which run unless others are chosen.
+pub const MAIN: &[&str] = &[
+    "smtp-4k-three",
+    "lmtp-4k",
+    "lmtp-real",
+    "append",
+    "reading",
+    "reading-three",
+    "p99-three",
+    "tls",
+    "bodies",
+    "first-sync-three",
+    "rare-word",
+    "idle",
+    "disk",
+    "disk-text",
+    "migrate",
+    "import",
 ];
 
 /// All loads, in the order of the table.
@@ -76,7 +101,7 @@ pub const ALL: &[Load] = &[
     Load {
         name: "smtp-4k-three",
         what: "the same with three nodes, replicated; the peer is one and is not",
-        peers: FORMATS,
+        peers: &[Kind::Mdbox],
         own: Kind::MailrookCluster,
         fresh: Fresh::EachRound,
         prepare: nothing,
@@ -128,6 +153,15 @@ pub const ALL: &[Load] = &[
         run: sieve::run,
     },
     Load {
+        name: "lmtp-real",
+        what: "LMTP delivery of realistic mail, one connection each, with flushes and compactions",
+        peers: &[Kind::Mdbox],
+        own: Kind::Mailrook,
+        fresh: Fresh::EachRound,
+        prepare: nothing,
+        run: sustained::run,
+    },
+    Load {
         name: "append",
         what: "APPEND, 20 sessions, real sizes",
         peers: FORMATS,
@@ -164,6 +198,42 @@ pub const ALL: &[Load] = &[
         run: mixed::reading,
     },
     Load {
+        name: "reading-three",
+        what: "the same with realistic mail on three nodes, at the leader and at a follower",
+        peers: FASTEST,
+        own: Kind::MailrookCluster,
+        fresh: Fresh::EachRound,
+        prepare: nothing,
+        run: mixed::reading_three,
+    },
+    Load {
+        name: "p99",
+        what: "latency of those commands at a fixed rate, beside deliveries and a large download",
+        peers: &[Kind::Mdbox],
+        own: Kind::Mailrook,
+        fresh: Fresh::EachRound,
+        prepare: nothing,
+        run: tail_latency::run,
+    },
+    Load {
+        name: "p99-three",
+        what: "the same with three nodes",
+        peers: &[Kind::Mdbox],
+        own: Kind::MailrookCluster,
+        fresh: Fresh::EachRound,
+        prepare: nothing,
+        run: tail_latency::run,
+    },
+    Load {
+        name: "tls",
+        what: "IMAP over TLS: commands, a download, logins",
+        peers: &[Kind::MdboxReused],
+        own: Kind::Mailrook,
+        fresh: Fresh::EachRound,
+        prepare: nothing,
+        run: tls::run,
+    },
+    Load {
         name: "listing",
         what: "SELECT and FETCH 1:* (UID FLAGS) on 100,000 messages, cold and warm",
         peers: FORMATS,
@@ -174,12 +244,30 @@ pub const ALL: &[Load] = &[
     },
     Load {
         name: "bodies",
-        what: "FETCH BODY.PEEK[] of 98 MB, one client and eight",
-        peers: FORMATS,
+        what: "FETCH BODY.PEEK[] of 98 MB, cold, first and repeated reads",
+        peers: &[Kind::Maildir, Kind::Mdbox, Kind::MdboxZstd],
         own: Kind::Mailrook,
         fresh: Fresh::Once,
         prepare: bodies::prepare,
         run: bodies::run,
+    },
+    Load {
+        name: "first-sync",
+        what: "a client's first sync of 98 MB over a 30 ms link, from a cold page cache",
+        peers: &[Kind::Mdbox, Kind::MdboxZstd],
+        own: Kind::Mailrook,
+        fresh: Fresh::Once,
+        prepare: bodies::prepare,
+        run: first_sync::run,
+    },
+    Load {
+        name: "first-sync-three",
+        what: "the same with three nodes, at a follower",
+        peers: &[Kind::Mdbox, Kind::MdboxZstd],
+        own: Kind::MailrookCluster,
+        fresh: Fresh::Once,
+        prepare: bodies::prepare,
+        run: first_sync::run,
     },
     Load {
         name: "single-reads",
@@ -229,20 +317,29 @@ pub const ALL: &[Load] = &[
     Load {
         name: "idle",
         what: "memory per idle IMAP connection at 1,000 and 10,000, after SELECT and IDLE",
-        peers: &[Kind::Maildir],
+        peers: &[Kind::MdboxHibernating],
         own: Kind::Mailrook,
-        fresh: Fresh::EachRound,
+        fresh: Fresh::SingleRound,
         prepare: nothing,
         run: idle::run,
     },
     Load {
         name: "disk",
-        what: "disk used per GB of mail",
+        what: "disk per GB of mail with attachments, without the Raft log",
         peers: &[Kind::MdboxZstd],
         own: Kind::Mailrook,
-        fresh: Fresh::EachRound,
+        fresh: Fresh::SingleRound,
         prepare: nothing,
-        run: disk::run,
+        run: disk::attachments,
+    },
+    Load {
+        name: "disk-text",
+        what: "the same for short text",
+        peers: &[Kind::MdboxZstd],
+        own: Kind::Mailrook,
+        fresh: Fresh::SingleRound,
+        prepare: nothing,
+        run: disk::short_text,
     },
 ];
 
@@ -281,6 +378,11 @@ pub(super) const COUNTED: &[CountedLoad] = &[
         operation: "message",
         count: append::count,
     },
+    CountedLoad {
+        name: "lmtp-real",
+        operation: "message",
+        count: sustained::count,
+    },
 ];
 
 fn nothing(_: &mut System, _: bool) -> io::Result<()> {
@@ -288,7 +390,7 @@ fn nothing(_: &mut System, _: bool) -> io::Result<()> {
 }
 
 /// Amount of work: all of it, or a tenth.
-fn amount(full: usize, quick: bool) -> usize {
+pub(super) fn amount(full: usize, quick: bool) -> usize {
     if quick { full.div_ceil(10) } else { full }
 }
 
@@ -311,14 +413,13 @@ fn append_all(imap: &mut Imap, mailbox: &str, messages: &[Message]) -> io::Resul
     }
 }
 
-/// Realistic mail with this many octets in all; no message is larger than `bytes_max`.
-fn mail_of(seed: u64, octets: usize, bytes_max: usize) -> Vec<Message> {
-    let mut corpus = Corpus::new(seed);
-    let (mut messages, mut made) = (Vec::new(), 0);
-    while made < octets {
-        let message = corpus.message_up_to(bytes_max);
+/// Realistic mail with at least this many octets in all.
+fn mail_of(seed: u64, octets: usize) -> Vec<Message> {
+    let mut made = 0;
+    let is_needed = |message: &Message| {
+        let is_needed = made < octets;
         made += message.bytes.len();
-        messages.push(message);
-    }
-    messages
+        is_needed
+    };
+    realistic_mail(seed).take_while(is_needed).collect()
 }

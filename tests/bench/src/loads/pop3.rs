@@ -31,7 +31,7 @@ pub fn prepare(system: &mut System, quick: bool) -> io::Result<()> {
         append_all(
             &mut system.imap(client)?,
             "INBOX",
-            &mail_of(client as u64, amount(OCTETS, quick), 4_000_000),
+            &mail_of(client as u64, amount(OCTETS, quick)),
         )
     })?;
     Ok(())

@@ -10,7 +10,7 @@ use rand::{Rng, SeedableRng};
 
 use super::amount;
 use super::search::{fill_and_index, timed_search};
-use crate::sample::{Better, Metric, Sample, Stopwatch};
+use crate::sample::{Metric, Sample, Stopwatch};
 use crate::system::System;
 
 const MESSAGES: usize = 100_000;
@@ -21,18 +21,13 @@ const LINES_MAX: usize = 7;
 const LETTERS_MIN: usize = 8;
 /// Searches in a round: the first after the restart, and the repeats.
 const SEARCHES: usize = 22;
-const FIRST: Metric = Metric {
-    name: "SEARCH for a rare word in 100,000 messages, first after a restart",
-    unit: "ms",
-    better: Better::Lower,
-    target: None,
-};
-const REPEATED: Metric = Metric {
-    name: "SEARCH for a rare word in 100,000 messages",
-    unit: "ms",
-    better: Better::Lower,
-    target: Some(2.0),
-};
+const FIRST: Metric = Metric::cost(
+    "SEARCH for a rare word in 100,000 messages, first after a restart",
+    "ms",
+)
+.target(1.0);
+const REPEATED: Metric =
+    Metric::cost("SEARCH for a rare word in 100,000 messages", "ms").target(2.0);
 
 /// Implements [`super::Load::prepare`].
 pub fn prepare(system: &mut System, quick: bool) -> io::Result<()> {

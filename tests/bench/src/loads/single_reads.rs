@@ -12,7 +12,7 @@ use mailrook_tests::cluster::{DiskFault, DiskOp, Shim};
 use mailrook_tests::harness::in_parallel;
 
 use super::amount;
-use crate::sample::{Better, Meter, Metric, Sample, median};
+use crate::sample::{Meter, Metric, Sample, median};
 use crate::system::System;
 
 const READERS: usize = 32;
@@ -21,40 +21,14 @@ const MESSAGES: usize = 100;
 const READ_DELAY: Duration = Duration::from_millis(50);
 const NOOP_INTERVAL: Duration = Duration::from_millis(10);
 
-const CACHED: Metric = metric(
-    "FETCH ENVELOPE, one message, cached, median",
-    "µs",
-    Better::Lower,
-);
-const PAGE_CACHE: Metric = metric(
-    "FETCH BODY.PEEK[], 4 KiB, page cache, median",
-    "µs",
-    Better::Lower,
-);
-const NOOP: Metric = metric(
+const CACHED: Metric = Metric::cost("FETCH ENVELOPE, one message, cached, median", "µs");
+const PAGE_CACHE: Metric = Metric::cost("FETCH BODY.PEEK[], 4 KiB, page cache, median", "µs");
+const NOOP: Metric = Metric::cost(
     "50 ms disk, 32 readers: another session's NOOP, median",
     "ms",
-    Better::Lower,
 );
-const RATE: Metric = metric(
-    "50 ms disk, 32 readers: FETCH BODY.PEEK[]",
-    "commands/s",
-    Better::Higher,
-);
-const IN_FLIGHT: Metric = metric(
-    "50 ms disk, 32 readers: reads in flight",
-    "reads",
-    Better::Higher,
-);
-
-const fn metric(name: &'static str, unit: &'static str, better: Better) -> Metric {
-    Metric {
-        name,
-        unit,
-        better,
-        target: None,
-    }
-}
+const RATE: Metric = Metric::rate("50 ms disk, 32 readers: FETCH BODY.PEEK[]", "commands/s");
+const IN_FLIGHT: Metric = Metric::rate("50 ms disk, 32 readers: reads in flight", "reads");
 
 /// Implements [`super::Load::prepare`].
 pub fn prepare(system: &mut System, quick: bool) -> io::Result<()> {
@@ -162,33 +136,4 @@ fn fetch(imap: &mut Imap, number: usize, item: &str) -> io::Result<()> {
 fn message() -> String {
     let lines = (0..120).map(|_| format!("{:032x}\r\n", rand::random::<u128>()));
     format!("Subject: test\r\n\r\n{}", lines.collect::<String>())
-}
-
-#[cfg(test)]
-mod tests {
-    use std::{fs, io::Write, os::unix::fs::PermissionsExt};
-
-    use crate::{Options, markdown, run};
-
-    #[test]
-    #[ignore = "needs --long"]
-    fn both_loads_run_on_both_servers() {
-        let folder = tempfile::tempdir().unwrap();
-        // Dovecot's unprivileged processes must be able to enter it.
-        fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755)).unwrap();
-        let options = Options {
-            only: vec!["single-reads".to_owned(), "slow-disk".to_owned()],
-            quick: true,
-            peer_only: false,
-            mailrook_only: false,
-            peers: Vec::new(),
-            baseline: None,
-            rounds: 1,
-            folder: folder.path().to_owned(),
-        };
-        let mut output = std::io::stderr();
-        let rows = run(&options, &mut output).unwrap();
-        writeln!(output, "{}", markdown(&rows, 1)).unwrap();
-        assert_eq!(rows.iter().filter(|row| row.ratio().is_some()).count(), 5);
-    }
 }
