@@ -18,7 +18,6 @@ import type {
   StateChange,
 } from "./jmap/types.ts";
 import type { EmailChange } from "./mail/changes.ts";
-import type { Composition } from "./mail/composition.ts";
 import { Filters } from "./mail/filters.ts";
 import { forgetImageSenders } from "./mail/image-senders.ts";
 import { MergedList } from "./mail/merged-list.ts";
@@ -32,6 +31,7 @@ import { removeSnapshot, type Snapshot } from "./offline/snapshot.ts";
 import { hashOf, type Route, routeOf, START, showRoute } from "./route.ts";
 import { Selection } from "./selection.ts";
 import { t } from "./texts/index.ts";
+import { requireLazyChunk } from "./ui/lazy-loader.ts";
 
 export interface Question {
   title: string;
@@ -50,7 +50,6 @@ export class App {
   readonly route = signal<Route>(routeOf(location.hash));
   readonly notice = signal<Notice | null>(null);
   readonly asking = signal<{ question: Question; answer: (text: string | null) => void } | null>(null);
-  readonly composition = signal<Composition | null>(null);
   readonly unreadOnly = signal(false);
   readonly identities = signal<Identity[]>([]);
   /** What the "move to folder" menu is open for. */
@@ -252,12 +251,7 @@ export class App {
   }
 
   async signOut(): Promise<void> {
-    try {
-      await this.composition.peek()?.save();
-    } catch (error) {
-      this.reportFailure(error);
-      return;
-    }
+    if (!(await (await requireLazyChunk()).composersOf(this).prepareSignOut())) return;
     await this.outbox.finish();
     // After single sign-on, the server names the page that signs the user out at the identity provider.
     const next: { location: string } | null = await fetchAnswer("/auth/logout", { method: "POST" })
@@ -522,27 +516,5 @@ export class App {
     const { openRow } = this;
     const row = this.rows?.at(openRow < 0 ? 0 : openRow + step);
     if (row) this.openEmail(row.email, row.list.store);
-  }
-
-  /** Opens the composer; a message that was already open is kept as a draft. */
-  write(composition: Composition): void {
-    const before = this.composition.peek();
-    this.composition.value = composition;
-    if (before) this.keepDraft(before);
-  }
-
-  /** Saves a message whose composer was closed. If the server refuses it, it reopens once no other composer is open. */
-  keepDraft(composition: Composition): void {
-    composition.save().catch((error) => {
-      this.reportFailure(error);
-      const end = effect(() => {
-        if (this.composition.value) return;
-        queueMicrotask(() => {
-          if (this.composition.peek()) return;
-          end();
-          this.composition.value = composition;
-        });
-      });
-    });
   }
 }

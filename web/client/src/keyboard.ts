@@ -15,8 +15,7 @@ interface Shortcut {
 const PLACES: Record<string, string> = { i: "inbox", s: "search/is:starred", t: "sent", d: "drafts", a: "archive" };
 
 function answer(app: App, kind: "reply" | "replyAll" | "forward"): void {
-  const email = app.latestOpenEmail();
-  if (email) writeFrom(app, kind, email);
+  if (app.route.peek().threadId) writeFrom(app, kind);
 }
 
 /** Buttons that fold and unfold the messages of the open conversation. */

@@ -42,12 +42,8 @@ const place = signal<Place | null>(null);
 /** Reason why single sign-on has failed, until the user is signed in. */
 let signOnFailure = resumeAfterSignOn();
 
-/** The session that has ended, if any. A message that was being written in it returns after the next sign-in. */
-let interrupted: App | null = null;
-
 /** Handles a missing or revoked session. The device may be lost, so only pending changes are kept in the browser. */
 function leave(isReturn: boolean): void {
-  interrupted = place.peek()?.app ?? interrupted;
   place.peek()?.app?.stop();
   place.peek()?.app?.store.forget();
   removeSnapshot().catch(() => {});
@@ -71,8 +67,7 @@ async function begin(app: App, hasKeptMail: boolean): Promise<void> {
   followPush(app, stop);
   const parts = await prefetchLazyChunk().catch(() => null);
   parts?.prepareFrame();
-  if (interrupted) parts?.resumeWriting(app, interrupted);
-  interrupted = null;
+  void parts?.composersOf(app).resume();
   installWorker();
   void syncMailCache(app);
   await loaded;

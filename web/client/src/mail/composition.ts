@@ -1,14 +1,29 @@
-/** A message being composed. Its draft is saved to the server when the user pauses typing. */
+/**
+ * A message being composed or sent. Each edit is stored in the browser, and saved to the server when the user pauses.
+ *
+ * A request that creates something is stored before it is sent. A page that continues the message repeats it with the
+ * same idempotency key, and so learns its outcome without a second draft or a second delivery.
+ */
 import { type Signal, signal } from "@preact/signals";
-import { type Batch, type Invocation, MethodError } from "../jmap/connection.ts";
+import { type Invocation, MethodError } from "../jmap/connection.ts";
 import { SignedOut } from "../jmap/http.ts";
 import { Canceled, newId } from "../jmap/outbox.ts";
 import type { Email, GetResponse, Id, Identity } from "../jmap/types.ts";
 import { attachmentBytesMax } from "./account-limits.ts";
+import { parseAddresses, withoutDuplicates } from "./addresses.ts";
 import { patchOf } from "./changes.ts";
-import { type Attachment, type Draft, emailOf, type Picture, type SentText } from "./drafts.ts";
+import { type Attachment, type Draft, emailOf, type Picture, type SentText, withQuote } from "./drafts.ts";
+import type { LocalDrafts } from "./local-drafts.ts";
+import { copyToTeam, markOriginal, removeTeamCopy } from "./sent-mail.ts";
 import type { MailStore } from "./store.ts";
-import { CreationRefused, createdId, missingBlobs, Submission } from "./submission.ts";
+import {
+  CreationRefused,
+  createdId,
+  missingBlobs,
+  PerhapsSent,
+  Submission,
+  type SubmissionPlan,
+} from "./submission.ts";
 
 const SAVE_DELAY_MS = 2_000;
 
@@ -28,6 +43,51 @@ export interface FileUpload {
 }
 
 export type SaveState = "clean" | "changed" | "saving" | "saved";
+
+/** A request that saves a draft. Its id is the creation id and the idempotency key. */
+interface SaveRequest {
+  id: string;
+  email: object;
+  replacedId: Id | null;
+}
+
+/** The user's order to send. Its id is that of the submission's request. */
+interface SendOrder {
+  id: string;
+  /** Milliseconds since 1970. */
+  since: number;
+  sendAt: Date | null;
+  /** Set once the server may have received the submission. */
+  plan: SubmissionPlan | null;
+}
+
+/** A composition in browser storage. Later versions read it, so fields are only added, here and in `Draft`. */
+export interface StoredDraft {
+  id: string;
+  draft: Draft;
+  editorText: SentText;
+  emailId: Id | null;
+  earlierIds: Id[];
+  isOpen: boolean;
+  isSuperseded: boolean;
+  uploads: { id: string; name: string }[];
+  unanswered: SaveRequest | null;
+  sending: SendOrder | null;
+}
+
+/** The session in which a message is written. */
+export interface CompositionHost {
+  /** Contains a composition while the server lacks a part of it. */
+  unsaved: Set<object>;
+  local?: Pick<LocalDrafts, "write" | "writeFile">;
+  shared: MailStore[];
+  /** True once the session has ended. The next one continues from {@link Composition.stored}. */
+  isStopped?: boolean;
+  /** Reports that a sent message is missing from the team's Sent. */
+  onNotCopied?(error: unknown): void;
+}
+
+export type RecipientField = "to" | "cc" | "bcc";
 
 /** The attachments would exceed the limit. The message is the file's name. */
 export class FileTooLarge extends Error {
@@ -52,25 +112,31 @@ export class Composition {
   readonly uploads = signal<FileUpload[]>([]);
   readonly saveState = signal<SaveState>("clean");
   /** Updated by the editor. */
-  sentText: SentText = { html: "", text: "", pictures: [] };
+  editorText: SentText = { html: "", text: "", pictures: [] };
+  /** True while it has a window. */
+  isOpen = false;
+  /** Text in the recipient fields that is not a chip yet. */
+  private readonly typed = new Map<RecipientField, string>();
+  private storing: Promise<void> = Promise.resolve();
+  private isStoreQueued = false;
+  private quoting: Promise<void> | null = null;
+  private sending: SendOrder | null = null;
+  /** Settles when the latest send has ended. */
+  private sent: Promise<unknown> = Promise.resolve();
   private timer: ReturnType<typeof setTimeout> | undefined;
   private saving: Promise<void> = Promise.resolve();
   private submission: Submission | null = null;
-  /** Removes the keyword that sending has set on the original email, if any. */
-  private unmark: () => void = () => {};
-  /** Number of the latest send attempt. Canceling also increments it, which aborts an attempt that is still waiting. */
-  private attempt = 0;
+  /** True if an earlier page or session may have submitted the message. */
+  private isSubmittedEarlier = false;
+  /** Steps that undo the marks and the team's copy of a sent message. */
+  private readonly undoSteps: (() => Promise<unknown>)[] = [];
   private removalId: string | null = null;
   private isDiscarded = false;
   /** Drafts that the saved one replaces. */
   private readonly earlierIds: Id[] = [];
-  /** Requests that save the draft and have no response yet, by creation id, which is also their outbox id. */
-  private readonly unanswered = new Map<string, (batch: Batch) => void>();
+  private unanswered: SaveRequest | null = null;
   /** True if a save has found that the draft was superseded, until the user is told. */
   private isSuperseded = false;
-  /** True if the session ended while the submission was in the outbox, which sends it after the next sign-in. */
-  private isQueued = false;
-  private sendAt: Date | null = null;
   /** `Date` field of the saved draft, in milliseconds since 1970; 0 if it is not known. */
   private savedDateMs = 0;
 
@@ -80,10 +146,103 @@ export class Composition {
     draft: Draft,
     /** Id of the saved draft; null before the first save. */
     private emailId: Id | null = null,
-    /** Contains this composition while it has changes that are neither on the server nor in the outbox. */
-    private readonly unsaved = new Set<object>(),
+    private readonly host: CompositionHost = { unsaved: new Set(), shared: [] },
+    readonly id = newId(),
   ) {
     this.draft = signal(draft);
+  }
+
+  /** Continues a message of an earlier page or session. The caller then calls {@link send} or {@link save}. */
+  static fromStored(store: MailStore, identities: Identity[], stored: StoredDraft, host: CompositionHost): Composition {
+    const next = new Composition(store, identities, stored.draft, stored.emailId, host, stored.id);
+    next.editorText = stored.editorText;
+    next.isSuperseded = stored.isSuperseded;
+    next.earlierIds.push(...stored.earlierIds);
+    next.unanswered = stored.unanswered;
+    next.sending = stored.sending;
+    next.saveState.value = stored.sending?.plan ? "saved" : "changed";
+    next.saving = next.recover().catch(() => {});
+    host.unsaved.add(next);
+    return next;
+  }
+
+  /** Learns the outcome of an interrupted save, and spares earlier versions that another client has sent since. */
+  private async recover(): Promise<void> {
+    const request = this.unanswered;
+    if (request) await this.sendSave(request).catch(() => {});
+    for (const id of [...this.earlierIds]) {
+      const keywords = await this.keywordsOf(id);
+      if (!keywords || keywords.$draft) continue;
+      this.earlierIds.splice(this.earlierIds.indexOf(id), 1);
+      this.isSuperseded = true;
+    }
+  }
+
+  private async keywordsOf(id: Id): Promise<Email["keywords"] | undefined> {
+    const args = { ids: [id], properties: ["keywords"] };
+    return (await this.store.connection.call<GetResponse<Email>>("Email/get", args)).list[0]?.keywords;
+  }
+
+  stored(): StoredDraft {
+    const { id, editorText, emailId, earlierIds, isOpen, isSuperseded, unanswered, sending } = this;
+    // Inline pictures are in the text.
+    const uploads = this.uploads.value.flatMap(({ id, cid, name }) => (cid ? [] : { id, name }));
+    return {
+      id,
+      draft: this.withTyped(),
+      editorText,
+      emailId,
+      earlierIds,
+      isOpen,
+      isSuperseded,
+      uploads,
+      unanswered,
+      sending,
+    };
+  }
+
+  private get hasLocalInput(): boolean {
+    return this.typed.size + this.uploads.value.length > 0;
+  }
+
+  private get isUnsaved(): boolean {
+    const isChanged = ["changed", "saving"].includes(this.saveState.value);
+    return (
+      !this.isDiscarded && (isChanged || this.hasLocalInput || this.sending !== null || this.earlierIds.length > 0)
+    );
+  }
+
+  get isUntouched(): boolean {
+    return this.saveState.value === "clean" && !this.hasLocalInput;
+  }
+
+  /** Brings the browser's copy up to date. Edits made during one write share the next. */
+  private persist(): Promise<void> {
+    const { host } = this;
+    if (host.isStopped) return this.storing;
+    if (this.isUnsaved) host.unsaved.add(this);
+    else host.unsaved.delete(this);
+    if (this.isStoreQueued) return this.storing;
+    this.isStoreQueued = true;
+    this.storing = this.storing.then(() => {
+      this.isStoreQueued = false;
+      return host.local?.write(this.id, this.isUnsaved ? this.stored() : null);
+    });
+    return this.storing;
+  }
+
+  /** Precedes each request that changes the server. */
+  private async writeAhead(): Promise<void> {
+    await this.persist();
+    if (this.host.isStopped) throw new SignedOut();
+  }
+
+  get sentText(): SentText {
+    return withQuote(this.editorText, this.current);
+  }
+
+  get isSending(): boolean {
+    return this.sending !== null;
   }
 
   get current(): Draft {
@@ -96,7 +255,7 @@ export class Composition {
   }
 
   get identity(): Identity | undefined {
-    return this.identities.find((identity) => identity.id === this.current.identityId) ?? this.identities[0];
+    return this.identities.find((identity) => identity.id === this.current.identityId);
   }
 
   /** The files, and the inline images that are still in the text. Nothing else is saved or sent. */
@@ -113,22 +272,75 @@ export class Composition {
   change(change: Partial<Draft>): void {
     this.draft.value = { ...this.current, ...change };
     this.saveState.value = "changed";
-    this.unsaved.add(this);
+    void this.persist();
     clearTimeout(this.timer);
     this.timer = setTimeout(() => void this.save().catch(() => {}), SAVE_DELAY_MS);
+  }
+
+  setTyped(field: RecipientField, text: string): void {
+    if (text.trim() === (this.typed.get(field) ?? "")) return;
+    if (text.trim()) this.typed.set(field, text.trim());
+    else this.typed.delete(field);
+    void this.persist();
+  }
+
+  private withTyped(): Draft {
+    const draft = { ...this.current };
+    for (const [field, text] of this.typed)
+      draft[field] = withoutDuplicates([...draft[field], ...parseAddresses(text)]);
+    return draft;
+  }
+
+  /** Turns the text in the recipient fields into recipients. */
+  commitTyped(): void {
+    if (this.typed.size > 0) this.change(this.withTyped());
+    this.typed.clear();
+  }
+
+  /** Saving waits for the quotation, and a send that waits for it fails with it. */
+  addQuotation(loading: Promise<(draft: Draft) => Partial<Draft>>): Promise<void> {
+    const finish = (change: Partial<Draft>) => {
+      if (this.host.isStopped) throw new SignedOut();
+      this.quoting = null;
+      this.draft.value = { ...this.current, ...change, pendingQuote: null };
+    };
+    this.quoting = loading.then(
+      (change) => finish(change(this.current)),
+      (error) => {
+        finish({});
+        throw error;
+      },
+    );
+    return this.quoting;
+  }
+
+  /** Moves the folded quotation into the text. The message stays the same, so this is no edit. */
+  unfoldQuote(): void {
+    const { html, quote } = this.current;
+    this.editorText = this.sentText;
+    this.draft.value = { ...this.current, html: html + (quote?.html ?? ""), quote: null };
+  }
+
+  /** Resolves when the message is sent or saved. */
+  async settle(): Promise<void> {
+    this.commitTyped();
+    await this.sent;
+    await this.save();
+    await this.persist();
   }
 
   /** Saves pending changes. Emails are immutable (RFC 8621 §4), so a new draft replaces the old one. */
   save(): Promise<void> {
     clearTimeout(this.timer);
+    void this.persist();
     this.saving = this.saving.catch(() => {}).then(() => this.saveChanges());
     return this.saving;
   }
 
   private async saveChanges(mayRetry = true): Promise<void> {
-    if (this.saveState.value !== "changed") return;
+    await this.quoting?.catch(() => {});
+    if (this.saveState.value !== "changed" || this.isDiscarded) return;
     this.saveState.value = "saving";
-    const creationId = newId();
     let attachments: Attachment[];
     try {
       const mailbox = await this.store.roleMailbox("drafts");
@@ -139,45 +351,46 @@ export class Composition {
       this.saveState.value = "saving";
       attachments = this.shownAttachments;
       this.draft.value = { ...this.current, attachments };
-      const date = this.sendAt ?? new Date();
-      const email = emailOf(this.current, this.sentText, this.identity, mailbox.id, date);
-      const ids = this.emailId && [this.emailId];
-      const responses = await this.sendSave(creationId, (batch) => {
-        batch.call("Email/set", { create: { [creationId]: email } });
-        if (ids) batch.call("Email/get", { ids, properties: ["keywords"] });
-      });
-      this.noteSuperseded(responses);
-      const missing = missingBlobs(responses, creationId);
+      const date = this.sending?.sendAt ?? new Date();
+      const email = emailOf(this.current, this.sentText, mailbox.id, date);
+      const missing = await this.sendSave({ id: newId(), email, replacedId: this.emailId });
       if (missing.length > 0) {
         this.forgetMissing(missing);
         this.saveState.value = "changed";
         if (mayRetry) return await this.saveChanges(false);
+        throw new MethodError("blobNotFound");
       }
-      this.adoptDraft(responses, creationId);
       this.savedDateMs = date.getTime();
-      if (this.saveState.value === "saving") {
-        this.saveState.value = "saved";
-        this.unsaved.delete(this);
-      }
+      if (this.saveState.value === "saving") this.saveState.value = "saved";
     } catch (error) {
       this.saveState.value = "changed";
       throw error;
     }
     // If this fails, the earlier drafts and their files are kept until the next save.
     await this.adoptFiles(attachments).then(
-      () => void this.removeEarlier().catch(() => {}),
-      () => {},
+      () => this.removeEarlier(),
+      () => this.persist(),
     );
   }
 
-  private async sendSave(creationId: string, build: (batch: Batch) => void): Promise<Invocation[]> {
-    this.unanswered.set(creationId, build);
-    const responses = await this.store.outbox.send(build, 0, creationId).catch((error) => {
-      if (!(error instanceof SignedOut)) this.unanswered.delete(creationId);
-      throw error;
-    });
-    this.unanswered.delete(creationId);
-    return responses;
+  /** Switches to the draft that the request creates, or else returns the blobs that the server lacks for it. */
+  private async sendSave(request: SaveRequest): Promise<Id[]> {
+    const { id, email, replacedId } = request;
+    this.unanswered = request;
+    await this.writeAhead();
+    const responses = await this.store.outbox.send(
+      (batch) => {
+        batch.call("Email/set", { create: { [id]: email } });
+        if (replacedId) batch.call("Email/get", { ids: [replacedId], properties: ["keywords"] });
+      },
+      0,
+      id,
+    );
+    this.unanswered = null;
+    this.noteSuperseded(responses);
+    const missing = missingBlobs(responses, id);
+    if (missing.length === 0) this.adoptDraft(responses, id);
+    return missing;
   }
 
   /** Lets go of the saved draft if another tab has replaced, sent or deleted it. */
@@ -193,23 +406,6 @@ export class Composition {
     const id = createdId(responses, "Email/set", creationId);
     if (this.emailId) this.earlierIds.push(this.emailId);
     this.emailId = id;
-  }
-
-  /** Continues this message after the user has signed in again. Null if it is already on its way. */
-  resume(store: MailStore, unsaved: Set<object>): Composition | null {
-    clearTimeout(this.timer);
-    if (this.isQueued) return null;
-    const next = new Composition(store, this.identities, this.current, this.emailId, unsaved);
-    next.sentText = this.sentText;
-    next.isSuperseded = this.isSuperseded;
-    next.earlierIds.push(...this.earlierIds);
-    // The new outbox sends these too. The server executes each once, and tells the repetition which draft it created.
-    for (const [creationId, build] of this.unanswered) {
-      const repeat = async () => next.adoptDraft(await next.sendSave(creationId, build), creationId);
-      next.saving = next.saving.then(repeat).catch(() => {});
-    }
-    if (["changed", "saving"].includes(this.saveState.value)) next.change({});
-    return next;
   }
 
   /** Images whose blobs are gone are uploaded again from the editor. Files cannot be, so the user must decide. */
@@ -236,9 +432,13 @@ export class Composition {
 
   /** Deletes earlier drafts. Uses a separate request, because saving the new draft may have exceeded the quota. */
   private async removeEarlier(): Promise<void> {
+    await this.writeAhead();
     const destroy = this.earlierIds.splice(0);
-    if (destroy.length > 0) await this.store.outbox.send((batch) => batch.call("Email/set", { destroy }));
-    await this.store.onChanged();
+    const removed = destroy.length > 0 && this.store.outbox.send((batch) => batch.call("Email/set", { destroy }));
+    Promise.resolve(removed)
+      .then(() => this.store.onChanged())
+      .catch(() => {});
+    await this.persist();
   }
 
   /** Uploads a file; with a `cid`, it is shown inline. */
@@ -255,6 +455,8 @@ export class Composition {
       abort: new AbortController(),
     };
     this.uploads.value = [...this.uploads.value, upload];
+    if (!cid) this.host.local?.writeFile(this.id, upload.id, file);
+    void this.persist();
     const update = (share: number) => {
       this.uploads.value = this.uploads.value.map((other) => (other.id === upload.id ? { ...other, share } : other));
     };
@@ -265,95 +467,124 @@ export class Composition {
       this.change({ attachments: [...this.current.attachments, attachment] });
     } finally {
       this.uploads.value = this.uploads.value.filter((other) => other.id !== upload.id);
+      void this.persist();
     }
   }
 
   /** Saves an unchanged draft again if its date is wrong. A lack of room for that must not prevent sending. */
-  private async updateDate(): Promise<void> {
-    const { attempt, sendAt, savedDateMs } = this;
+  private async updateDate(order: SendOrder): Promise<void> {
+    const { sendAt } = order;
+    const { savedDateMs } = this;
     const isRight = sendAt ? sendAt.getTime() === savedDateMs : Math.abs(Date.now() - savedDateMs) <= DATE_ERROR_MS_MAX;
     if (isRight) return;
     this.change({});
     await this.save().catch((error) => {
       if (!(error instanceof MethodError)) throw error;
-      if (this.emailId && attempt === this.attempt) this.saveState.value = "saved";
+      if (this.emailId && order === this.sending) this.saveState.value = "saved";
     });
   }
 
   /** Resolves when the server has accepted the message. {@link cancel} works until `sendAt`, or for a few seconds. */
-  async send(sendAt: Date | null = null): Promise<void> {
-    this.attempt += 1;
-    const { attempt } = this;
+  send(sendAt: Date | null = null): Promise<void> {
+    this.sending ??= { id: newId(), since: Date.now(), sendAt, plan: null };
+    const order = this.sending;
     this.submission = null;
-    if (!this.emailId) this.saveState.value = "changed";
-    this.unsaved.add(this);
-    this.sendAt = sendAt;
+    this.isSubmittedEarlier = order.plan !== null;
+    const end = (error?: unknown) => {
+      if (this.sending === order && !(error instanceof SignedOut)) this.sending = null;
+      return this.persist();
+    };
+    const accepted = this.submit(order);
+    this.sent = accepted
+      .catch((error) => error instanceof PerhapsSent || Promise.reject(error))
+      .then(() => this.fileSent(order))
+      .then(end, end);
+    return accepted.catch((error) => this.sent.then(() => Promise.reject(error)));
+  }
+
+  private async submit(order: SendOrder): Promise<void> {
+    if (order.plan && this.emailId) {
+      // The interrupted submission may be in the outbox that this page has adopted.
+      await Promise.all([this.saving, this.store.outbox.idle()]);
+      const keywords = await this.keywordsOf(this.emailId);
+      if (keywords && !keywords.$draft) return;
+    } else order.plan = await this.prepare(order);
+    await this.writeAhead();
+    if (this.sending !== order) throw new Canceled();
+    this.submission = new Submission(this.store.outbox, order.plan, order.id);
     try {
-      await this.save();
-      if (attempt === this.attempt) await this.updateDate();
-    } finally {
-      if (this.sendAt === sendAt) this.sendAt = null;
+      await this.submission.accepted;
+    } catch (error) {
+      if (!(error instanceof CreationRefused && error.refusal.properties?.includes("emailId"))) throw error;
+      this.emailId = null;
+      this.saveState.value = "changed";
+      throw new DraftSuperseded();
     }
+  }
+
+  /** Saves the draft that will be sent. */
+  private async prepare(order: SendOrder): Promise<SubmissionPlan> {
+    if (!this.emailId) this.saveState.value = "changed";
+    await Promise.all([this.quoting, this.save()]);
+    if (this.sending === order) await this.updateDate(order);
     if (this.isSuperseded) {
       this.isSuperseded = false;
       throw new DraftSuperseded();
     }
     const { store, emailId: draftId, identity } = this;
-    const { origin, sharedAccountId, to, cc, bcc } = this.current;
-    if (!draftId || !identity) throw new MethodError("serverFail");
+    const { from, to, cc, bcc } = this.current;
+    if (!identity) throw new MethodError("forbiddenMailFrom");
+    if (!draftId) throw new MethodError("serverFail");
     const [drafts, sent] = [await store.roleMailbox("drafts"), await store.roleMailbox("sent")];
-    if (attempt !== this.attempt) throw new Canceled();
     const asDraft = (isDraft: boolean) =>
       patchOf({ keywords: { $draft: isDraft }, mailboxIds: { [drafts.id]: isDraft, [sent.id]: !isDraft } });
-    const marked = origin && (sharedAccountId || !store.email(origin.id)?.keywords[origin.keyword]) ? origin : null;
-    const mark = (batch: Batch, isSet: boolean) =>
-      marked &&
-      batch.call("Email/set", {
-        accountId: sharedAccountId ?? store.connection.accountId,
-        update: { [marked.id]: patchOf({ keywords: { [marked.keyword]: isSet } }) },
-      });
-    const follow = (batch: Batch) => mark(batch, true);
-    this.unmark = () => {
-      if (!marked) return;
-      if (sharedAccountId) store.outbox.send((batch) => mark(batch, false)).catch(() => {});
-      else store.change(new Map([[marked.id, { keywords: { [marked.keyword]: false } }]]));
-    };
-    const email = { draftId, onSent: asDraft(false), onCanceled: asDraft(true) };
-    this.submission = new Submission(store.outbox, {
-      identity,
+    return {
+      identity: { ...identity, email: from?.email ?? identity.email },
       recipients: [...to, ...cc, ...bcc],
-      email,
-      sendAt,
-      follow,
-    });
-    this.unsaved.delete(this);
-    try {
-      await this.submission.accepted;
-    } catch (error) {
-      if (error instanceof MethodError) this.unmark();
-      this.isQueued = error instanceof SignedOut;
-      if (!(error instanceof CreationRefused && error.refusal.properties?.includes("emailId"))) throw error;
-      this.emailId = null;
-      throw new DraftSuperseded();
-    }
-    this.removeEarlier().catch(() => {});
+      email: { draftId, onSent: asDraft(false), onCanceled: asDraft(true) },
+      sendAt: order.sendAt,
+    };
+  }
+
+  /** Runs only after the submission, so that colleagues never see an answer that was refused. */
+  private async fileSent(order: SendOrder): Promise<void> {
+    const { store, host, current, emailId } = this;
+    if (!emailId) return;
+    this.undoSteps.push(() => removeTeamCopy(store, host.shared, emailId));
+    await Promise.allSettled([
+      ...[store, ...host.shared].map(async (account) => this.undoSteps.push(await markOriginal(account, current))),
+      copyToTeam(store, host.shared, current, emailId, `${order.id}c`).catch((error) => host.onNotCopied?.(error)),
+    ]);
+    await this.removeEarlier();
   }
 
   /** Undoes sending. Resolves to true if the message is a draft again, and to false if it was already sent. */
   async cancel(): Promise<boolean> {
-    this.attempt += 1;
+    if (!this.submission && this.isSubmittedEarlier) {
+      await this.sent;
+      if (!this.submission) return false;
+    }
+    this.sending = null;
+    void this.persist();
     if (!this.submission) return true;
-    const wasCanceled = await this.submission.cancel();
-    if (wasCanceled) this.unmark();
-    return wasCanceled;
+    if (!(await this.submission.cancel())) return false;
+    await this.sent;
+    await Promise.allSettled(this.undoSteps.splice(0).map((undo) => undo()));
+    return true;
+  }
+
+  /** Drops all that the server does not have yet. */
+  abandon(): Promise<void> {
+    this.isDiscarded = true;
+    this.sending = null;
+    clearTimeout(this.timer);
+    for (const upload of this.uploads.value) upload.abort.abort();
+    return this.persist();
   }
 
   /** Deletes the draft after a delay, during which {@link restore} can undo this. */
   async discard(): Promise<void> {
-    this.isDiscarded = true;
-    clearTimeout(this.timer);
-    this.unsaved.delete(this);
-    for (const upload of this.uploads.value) upload.abort.abort();
+    void this.abandon();
     // Wait for a save in flight, which would otherwise leave a draft behind.
     await this.saving.catch(() => {});
     if (!this.isDiscarded) return;

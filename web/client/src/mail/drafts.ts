@@ -1,7 +1,7 @@
 /** Drafts of new messages, replies and forwards, and their JMAP representation. */
 import type { BodyPart, Email, EmailAddress, Id, Identity } from "../jmap/types.ts";
 import { isSameAddress, withoutDuplicates } from "./addresses.ts";
-import { fileName, messageFileName } from "./file-names.ts";
+import { fileName } from "./file-names.ts";
 import { toFlowed } from "./flowed-writer.ts";
 
 export interface Attachment {
@@ -34,7 +34,12 @@ export interface SentText {
 }
 
 export interface Draft {
+  /** Null if the user may not send from the draft's address. */
   identityId: Id | null;
+  from: EmailAddress | null;
+  replyTo: EmailAddress[] | null;
+  /** Other fields that another client has set, as JMAP header properties (RFC 8621 §4.1.3). */
+  headers: Record<string, string[]>;
   to: EmailAddress[];
   cc: EmailAddress[];
   bcc: EmailAddress[];
@@ -43,6 +48,10 @@ export interface Draft {
   html: string;
   /** The text in plain-text mode, where `html` is not sent; otherwise null. */
   text: string | null;
+  /** The folded quotation, which is sent below the editor's text. */
+  quote: { html: string; sent: SentText } | null;
+  /** Set until the content of `origin` is loaded. */
+  pendingQuote: "reply" | "forward" | "forwardAttached" | null;
   attachments: Attachment[];
   inReplyTo: string[] | null;
   references: string[] | null;
@@ -54,15 +63,28 @@ export interface Draft {
   sharedAccountId?: Id;
 }
 
+export function senderOf(identity: Identity | undefined): Pick<Draft, "identityId" | "from" | "replyTo"> {
+  const from = identity ? { name: identity.name || null, email: identity.email } : null;
+  return { identityId: identity?.id ?? null, from, replyTo: identity?.replyTo ?? null };
+}
+
+/** The address in lower case, without a `+detail` (RFC 5233 §1). */
+export function withoutDetail(address: string): string {
+  return address.toLowerCase().replace(/\+[^@]*@/, "@");
+}
+
 export function emptyDraft(identity: Identity | undefined): Draft {
   return {
-    identityId: identity?.id ?? null,
+    ...senderOf(identity),
+    headers: {},
     to: [],
     cc: [],
     bcc: identity?.bcc ?? [],
     subject: "",
     html: `<div><br></div>${signatureHtml(identity)}`,
     text: null,
+    quote: null,
+    pendingQuote: null,
     attachments: [],
     inReplyTo: null,
     references: null,
@@ -112,31 +134,25 @@ export function prefixedSubject(prefix: string, subject: string | null): string 
   return `${prefix}: ${bare}`;
 }
 
-export interface Quotation {
-  introduction: string;
-  html: string;
-  attachments: Attachment[];
+/** The editor's text, followed by the folded quotation. */
+export function withQuote(own: SentText, { quote }: Draft): SentText {
+  if (!quote) return own;
+  const { html, text, pictures } = quote.sent;
+  const above = own.text.trim() && `${own.text.trimEnd()}\n\n`;
+  return { html: own.html + html, text: above + text, pictures: [...own.pictures, ...pictures] };
 }
 
-function quoted({ introduction, html }: Quotation): string {
-  return `<div>${escapeHtml(introduction)}</div><blockquote type="cite">${html}</blockquote>`;
-}
-
-export function replyTo(
-  email: Email,
-  toAll: boolean,
-  identities: Identity[],
-  quotation: Quotation,
-  isInSent = false,
-  owner = "",
-): Draft {
+export function replyTo(email: Email, toAll: boolean, identities: Identity[], isInSent = false, owner = ""): Draft {
   const identity = identityFor(email, identities, isInSent, owner);
   const draft = emptyDraft(identity);
   const sender = email.replyTo?.length ? email.replyTo : (email.from ?? []);
   // A reply to one's own message goes to its original recipients. Only the first identity is the user's alone: others
   // may be granted addresses of colleagues, so mail from them counts as one's own only in the Sent mailbox.
   const authors = isInSent ? identities : identities.slice(0, 1);
-  const isOwn = sender.some((address) => authors.some((own) => isSameAddress(own, address)));
+  const isAuthor = (address: EmailAddress) =>
+    authors.some((own) => withoutDetail(own.email) === withoutDetail(address.email));
+  // A web form sends from and to the user's own address, and names the visitor in Reply-To.
+  const isOwn = sender.some(isAuthor) || (email.from?.some(isAuthor) && (isInSent || !email.to?.some(isAuthor)));
   const to = isOwn ? (email.to ?? []) : sender;
   const others = isOwn ? (email.cc ?? []) : [...(email.to ?? []), ...(email.cc ?? [])];
   const writers = identities.filter((own, index) => index === 0 || own === identity);
@@ -146,8 +162,7 @@ export function replyTo(
     to: withoutDuplicates(to),
     cc: toAll ? withoutDuplicates(withoutOwn, to) : [],
     subject: prefixedSubject("Re", email.subject),
-    html: `${draft.html}<div><br></div>${quoted(quotation)}`,
-    attachments: quotation.attachments,
+    pendingQuote: "reply",
     inReplyTo: email.messageId,
     references: [...(email.references ?? []), ...(email.messageId ?? [])],
     origin: { id: email.id, keyword: "$answered" },
@@ -181,39 +196,52 @@ export function attachmentOf(part: BodyPart, cid: string | null): Attachment {
   return { blobId: blobId ?? "", name: fileName(part), type, size, cid, ...optional };
 }
 
-export function forward(
-  email: Email,
-  identities: Identity[],
-  quotation: Quotation,
-  isInSent = false,
-  owner = "",
-): Draft {
+export function forward(email: Email, identities: Identity[], isInSent = false, owner = ""): Draft {
   const draft = emptyDraft(identityFor(email, identities, isInSent, owner));
   return {
     ...draft,
     subject: prefixedSubject("Fwd", email.subject),
-    html: `${draft.html}<div><br></div><div>${quotation.introduction}</div><div><br></div>${quotation.html}`,
-    attachments: quotation.attachments,
+    pendingQuote: "forward",
     references: [...(email.references ?? []), ...(email.messageId ?? [])],
     origin: { id: email.id, keyword: "$forwarded" },
     threadId: email.threadId,
   };
 }
 
-/** Forwards the message with its header fields (RFC 2046 §5.2.1). */
-export function forwardAttached(email: Email, identities: Identity[], isInSent = false, owner = ""): Draft {
-  const { blobId, size, subject } = email;
-  const attachments = [{ blobId, size, name: messageFileName(subject), type: "message/rfc822", cid: null }];
-  const { html } = emptyDraft(identityFor(email, identities, isInSent, owner));
-  return { ...forward(email, identities, { introduction: "", html: "", attachments }, isInSent, owner), html };
+/** Fields that are not copied from a saved draft. */
+const REPLACED_FIELDS = [
+  // Written anew at each save.
+  /^(from|sender|reply-to|to|cc|bcc|subject|date|message-id|in-reply-to|references|mime-version|content-.*)$/i,
+  // True only of the earlier version.
+  /^(received(-spf)?|return-path|delivered-to|authentication-results|dkim-signature|(arc|resent|autocrypt|x-spam).*|user-agent|x-mailer)$/i,
+  // Notes of a client or a store to itself, which recipients must not see.
+  /^(fcc|(x-)?status|x-(identity-key|account-key|draft-info|unsent|uid|keywords|sender)|x-(mozilla|apple|uniform|universally|evolution|kmail|k9mail|mutt|ms-exchange)-.*)$/i,
+];
+
+function keptHeaders({ headers = [] }: Email): Draft["headers"] {
+  const kept: Draft["headers"] = {};
+  for (const { name, value } of headers) {
+    if (REPLACED_FIELDS.some((pattern) => pattern.test(name))) continue;
+    // Only one property may set a field, however its name is spelt.
+    const first = headers.find((other) => other.name.toLowerCase() === name.toLowerCase());
+    const property = `header:${first?.name}:all`;
+    kept[property] = [...(kept[property] ?? []), value.replace(/\r?\n[ \t]/g, " ")];
+  }
+  return kept;
 }
 
 /** Converts a saved draft for further editing. */
 export function continued(email: Email, html: string, attachments: Attachment[], identities: Identity[]): Draft {
-  const sender = email.from?.[0];
-  const identity = identities.find((own) => sender && isSameAddress(own, sender)) ?? identities[0];
+  const from = email.from?.[0];
+  const withAddress = (address: string) => identities.find((own) => own.email.toLowerCase() === address);
+  const identity = from
+    ? (withAddress(from.email.toLowerCase()) ?? withAddress(withoutDetail(from.email)))
+    : identities[0];
   return {
     ...emptyDraft(identity),
+    ...(from && { from }),
+    replyTo: email.replyTo,
+    headers: keptHeaders(email),
     to: email.to ?? [],
     cc: email.cc ?? [],
     bcc: email.bcc ?? [],
@@ -255,19 +283,14 @@ function bodyOf({ text }: Draft, sent: SentText): object {
 }
 
 /** The Email object that creates a draft (RFC 8621 §4.6). */
-export function emailOf(
-  draft: Draft,
-  sent: SentText,
-  identity: Identity | undefined,
-  mailboxId: Id,
-  date = new Date(),
-): object {
+export function emailOf(draft: Draft, sent: SentText, mailboxId: Id, date = new Date()): object {
   const orNull = (addresses: EmailAddress[]) => (addresses.length > 0 ? addresses : null);
   return {
     mailboxIds: { [mailboxId]: true },
     keywords: { $draft: true, $seen: true },
-    from: identity ? [{ name: identity.name || null, email: identity.email }] : null,
-    replyTo: identity?.replyTo ?? null,
+    ...draft.headers,
+    from: draft.from && [draft.from],
+    replyTo: draft.replyTo,
     to: orNull(draft.to),
     cc: orNull(draft.cc),
     bcc: orNull(draft.bcc),
@@ -309,12 +332,25 @@ export function isAttachmentForgotten(draft: Draft, text: string, signature = ""
   return draft.attachments.length === 0 && MENTIONS_ATTACHMENT.test(`${subject}\n${own}`);
 }
 
+/** True if the message has no subject, no file, and no text but the signature. */
+export function isBlank(draft: Draft, text: string, signature = ""): boolean {
+  const letters = (words: string) => words.replace(/\s/g, "");
+  return !draft.subject.trim() && draft.attachments.length === 0 && ["", letters(signature)].includes(letters(text));
+}
+
 /** Plain text with one sender's signature replaced by another's. */
 export function withSignature(text: string, before: string, after: string): string {
-  const old = `\n${before.trim()}\n`;
-  if (before.trim()) return text.replace(old, () => (after.trim() ? `\n${after.trim()}\n` : "\n"));
-  if (!after.trim()) return text;
-  // It goes above the quote and the line that introduces it, or above forwarded text.
+  // The signature stands above the quote and the line that introduces it, or above forwarded text.
   const at = text.search(/^(.*\n>|-{5,} .* -{5,}$)/m);
+  const old = `\n${before.trim()}\n`;
+  if (before.trim()) {
+    // The user may have typed the same name above it.
+    const above = text.lastIndexOf(old, at < 0 ? text.length : at);
+    const start = above < 0 ? text.indexOf(old) : above;
+    return start < 0
+      ? text
+      : `${text.slice(0, start)}${after.trim() && `\n${after.trim()}`}\n${text.slice(start + old.length)}`;
+  }
+  if (!after.trim()) return text;
   return at < 0 ? `${text}\n\n${after.trim()}\n` : `${text.slice(0, at)}${after.trim()}\n\n${text.slice(at)}`;
 }

@@ -17,8 +17,6 @@ export interface SubmissionPlan {
   email: { draftId: Id; onSent: Arguments; onCanceled: Arguments } | { create: object };
   /** When the server is to send the mail; by default, after the undo window. */
   sendAt?: Date | null;
-  /** Adds calls to the same request, which may be sent after the page has closed. */
-  follow?: (batch: Batch) => void;
 }
 
 function setResponse(responses: Invocation[], name: string): Partial<SetResponse<{ id: Id }>> {
@@ -64,11 +62,12 @@ function submissionId(responses: Invocation[], creationId: string): Id {
 export class Submission {
   /** Resolves to the submission's id once the server has accepted the mail. */
   readonly accepted: Promise<Id>;
-  private readonly creationId = newId();
 
   constructor(
     private readonly outbox: Outbox,
     private readonly plan: SubmissionPlan,
+    /** Submissions with the same plan and id send the mail once. */
+    private readonly creationId = newId(),
   ) {
     const draftId = "draftId" in plan.email ? plan.email.draftId : null;
     const responses = outbox.send((batch) => this.addCalls(batch), 0, this.creationId, draftId);
@@ -77,7 +76,7 @@ export class Submission {
 
   private addCalls(batch: Batch): void {
     const { creationId } = this;
-    const { identity, recipients, email, sendAt, follow } = this.plan;
+    const { identity, recipients, email, sendAt } = this.plan;
     const parameters = sendAt ? { HOLDUNTIL: `${sendAt.toISOString().slice(0, 19)}Z` } : { HOLDFOR: `${HOLD_SECONDS}` };
     const envelope = {
       mailFrom: { email: identity.email, parameters },
@@ -89,7 +88,6 @@ export class Submission {
       create: { [creationId]: { emailId, identityId: identity.id, envelope } },
       onSuccessUpdateEmail: "create" in email ? null : { [`#${creationId}`]: email.onSent },
     });
-    follow?.(batch);
   }
 
   /** Cancels the submission. Resolves to false if it is too late. */

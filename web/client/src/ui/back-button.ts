@@ -33,10 +33,12 @@ export function useBackButton(isCovering: boolean, onBack: () => void): void {
     if (!isCovering) return;
     // Adding the same listener again has no effect.
     addEventListener("popstate", onPopState);
-    closeView = () => latest.current();
+    const close = () => latest.current();
+    closeView = close;
     updateHistory();
     return () => {
-      closeView = null;
+      // Another view may have taken over already.
+      if (closeView === close) closeView = null;
       updateHistory();
     };
   }, [isCovering]);

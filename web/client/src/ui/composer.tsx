@@ -1,34 +1,52 @@
 /**
- * The composer window. It is mounted once, outside the panes, so that opening other mail cannot disturb the text. While
+ * The composer windows. Each is mounted once, outside the panes, so that opening other mail cannot disturb the text. While
  * the conversation that it answers is open, CSS docks it below that conversation.
  */
 import { useSignal } from "@preact/signals";
 import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
+import { unansweredSince } from "../jmap/http.ts";
 import { isAddress } from "../mail/addresses.ts";
-import { type Composition, FileTooLarge } from "../mail/composition.ts";
-import { type Draft, isAttachmentForgotten, newCid, signatureHtml } from "../mail/drafts.ts";
+import { FileTooLarge } from "../mail/composition.ts";
+import { type Draft, isAttachmentForgotten, isBlank, newCid, signatureHtml } from "../mail/drafts.ts";
 import { dataUrl } from "../mail/embedded-images.ts";
 import { delayMsMax } from "../mail/scheduled.ts";
-import { mediumDate, t } from "../texts/index.ts";
+import { t } from "../texts/index.ts";
 import { useBackButton } from "./back-button.ts";
-import { composerSize } from "./compose.ts";
 import { HeaderFields } from "./composer-fields.tsx";
 import { Files } from "./composer-files.tsx";
+import { type ComposerWindow, composersOf } from "./composers.ts";
 import { useApp } from "./context.ts";
+import { keyBuffer } from "./drafts.ts";
 import { Editor } from "./editor.tsx";
-import { IconButton } from "./icons.tsx";
+import { sentTextOfHtml } from "./editor-html.ts";
+import { Icon, IconButton } from "./icons.tsx";
 import { PlainEditor, toggleFormat } from "./plain-editor.tsx";
 import { SendLater } from "./send-later.tsx";
-import { followSending, sendFailure } from "./sending.ts";
+import { sendFailure } from "./sending.ts";
 
 const SAVE_TEXTS = { clean: null, changed: "notSaved", saving: "saving", saved: "saved" } as const;
 
-function TitleBar({ composition, onClose }: { composition: Composition; onClose: () => void }) {
-  const saveText = SAVE_TEXTS[composition.saveState.value];
-  const size = composerSize.value;
-  const toggle = (other: typeof size) => (composerSize.value = size === other ? "normal" : other);
+export function ComposerWindows() {
+  const windows = composersOf(useApp()).windows.value;
+  const minimised = windows.filter(({ size }) => size.value === "minimised");
+  return windows.map((window) => <Composer key={window} window={window} row={minimised.indexOf(window)} />);
+}
+
+function TitleBar({ window, onClose }: { window: ComposerWindow; onClose: () => void }) {
+  const composers = composersOf(useApp());
+  const { composition, warning } = window;
+  const state = composition.saveState.value;
+  const isLocal = (state === "changed" || state === "saving") && unansweredSince.value !== null;
+  const saveText = isLocal ? (composers.local.isFailing.value ? "notSaved" : "savedLocally") : SAVE_TEXTS[state];
+  const size = window.size.value;
+  const toggle = (other: typeof size) => composers.resize(window, size === other ? "normal" : other);
   return (
     <header>
+      {size === "minimised" && warning.value && (
+        <span class="warning" role="img" aria-label={warning.value} title={warning.value}>
+          <Icon name="warning" />
+        </span>
+      )}
       {/* biome-ignore lint/a11y/useKeyWithClickEvents: the button beside it does the same */}
       <h2 dir="auto" onClick={() => size === "minimised" && toggle(size)}>
         {composition.current.subject || t("newMessage")}
@@ -60,11 +78,25 @@ function obstacleOf({ to, cc, bcc }: Draft): string | null {
 
 const hasFiles = (event: DragEvent) => event.dataTransfer?.types.includes("Files");
 
-export function Composer({ composition }: { composition: Composition }) {
+/** Focuses the first field to fill in, and types there what the user has typed while the window was loading. */
+function focusIn(element: HTMLElement | null, { to }: Draft): void {
+  element?.querySelector<HTMLElement>(to.length > 0 ? ".editor" : ".recipients input")?.focus();
+  if (keyBuffer.value) document.execCommand("insertText", false, keyBuffer.value);
+  keyBuffer.value = "";
+  keyBuffer.remove();
+}
+
+/** `row` is the place in the stack of minimised windows. */
+function Composer({ window, row }: { window: ComposerWindow; row: number }) {
   const app = useApp();
+  const composers = composersOf(app);
+  const { composition, warning, wantsFocus } = window;
   const draft = composition.draft.value;
-  const warning = useSignal<string | null>(null);
-  const mayGoWithout = useSignal(false);
+  const element = useRef<HTMLElement>(null);
+  /** The question that Send has asked. It does not ask it again. */
+  const asked = useSignal<string | null>(null);
+  const revision = useSignal(0);
+  const alert = composition.identity ? warning.value : t("senderLost", { address: draft.from?.email ?? "" });
   const isDropping = useSignal(false);
   const isScheduling = useSignal(false);
   /** Set while sending waits for uploads. */
@@ -73,18 +105,21 @@ export function Composer({ composition }: { composition: Composition }) {
   /** Pictures that the user has inserted. Unlike quoted ones, they may be the attachment that the text mentions. */
   const ownCids = useRef(new Set<string>());
   const isUploading = composition.uploads.value.length > 0;
-  const size = composerSize.value;
+  const size = window.size.value;
   const { view, account, threadId } = app.route.value;
   const isAnswered = threadId !== null && threadId === draft.threadId && account === (draft.sharedAccountId ?? null);
   const isInline = size === "normal" && view === "mail" && isAnswered;
 
   useLayoutEffect(() => {
-    composerSize.value = "normal";
-    return () => {
-      // The user has pressed Send, and may think that the message is on its way.
-      if (waiting.peek()) app.notify(t("notSent", { reason: t("draftKept") }));
-    };
-  }, []);
+    if (!wantsFocus.value) return;
+    wantsFocus.value = false;
+    focusIn(element.current, draft);
+  }, [wantsFocus.value]);
+  // A forward shows what it passes on, unless the user is already writing in the editor.
+  useLayoutEffect(() => {
+    if (draft.quote && draft.origin?.keyword === "$forwarded" && !element.current?.querySelector(".editor:focus"))
+      unfold();
+  }, [draft.quote]);
   // Docking shortens the conversation, which may hide the message that is answered.
   useEffect(() => {
     if (!isInline || !draft.origin) return;
@@ -98,7 +133,7 @@ export function Composer({ composition }: { composition: Composition }) {
 
   function attach(files: File[], cid: string | null = null) {
     warning.value = null;
-    mayGoWithout.value = false;
+    asked.value = null;
     for (const file of files) {
       composition.attach(file, cid).catch((error) => {
         // The message must not leave without the file.
@@ -116,52 +151,49 @@ export function Composer({ composition }: { composition: Composition }) {
     return { src, "data-cid": cid, alt: file.name };
   }
 
+  function unfold() {
+    composition.unfoldQuote();
+    revision.value += 1;
+  }
+
   function close() {
-    app.composition.value = null;
-    if (composition.saveState.peek() === "clean") return;
-    app.notify(t("draftKept"));
-    app.keepDraft(composition);
+    composers.close(composition);
+    // The user has pressed Send, and may think that the message is on its way.
+    if (waiting.peek()) app.notify(t("notSent", { reason: t("draftKept") }));
   }
 
-  function discard() {
-    waiting.value = null;
-    app.composition.value = null;
-    void composition.discard().then(() => app.list.peek()?.withdrawMoved());
-    app.notify(t("discarded"), () => {
-      composition.restore();
-      app.write(composition);
-    });
-  }
-
-  /** Shows what speaks against sending. A forgotten attachment does so only once. */
-  function mayBeSent(): boolean {
+  /** Asks whether the user has forgotten something; null if nothing suggests that. */
+  function question(): string | null {
     const { current, identity, sentText, shownAttachments, uploads } = composition;
-    warning.value = obstacleOf(current);
-    if (warning.value) return false;
     const isOwn = ({ cid }: { cid: string | null }) => !cid || ownCids.current.has(cid);
-    if (mayGoWithout.value || uploads.value.some(isOwn)) return true;
+    if (uploads.value.some(isOwn) || current.pendingQuote?.startsWith("forward")) return null;
     const own = { ...current, attachments: shownAttachments.filter(isOwn) };
-    if (!isAttachmentForgotten(own, current.text ?? sentText.text, identity?.textSignature)) return true;
-    warning.value = t("attachmentForgotten");
-    mayGoWithout.value = true;
+    const text = current.text ?? sentText.text;
+    if (isBlank(own, text, sentTextOfHtml(signatureHtml(identity)).text)) return t("messageBlank");
+    return isAttachmentForgotten(own, text, identity?.textSignature) ? t("attachmentForgotten") : null;
+  }
+
+  /** Shows what speaks against sending. */
+  function mayBeSent(): boolean {
+    composition.commitTyped();
+    warning.value = obstacleOf(composition.current);
+    if (warning.value || !composition.identity) return false;
+    const doubt = question();
+    if (!doubt || doubt === asked.value) return true;
+    warning.value = doubt;
+    asked.value = doubt;
     return false;
   }
 
   function send(sendAt: Date | null = null) {
     isScheduling.value = false;
     waiting.value = null;
-    if (app.composition.peek() !== composition || !mayBeSent()) return;
+    if (!composition.isOpen || !mayBeSent()) return;
     if (composition.uploads.peek().length > 0) {
       waiting.value = { sendAt };
       return;
     }
-    app.composition.value = null;
-    followSending(app, {
-      accepted: composition.send(sendAt),
-      cancel: () => composition.cancel(),
-      doneText: sendAt ? t("scheduledFor", { date: mediumDate(sendAt.toISOString()) }) : t("messageSent"),
-      onUnsent: () => app.write(composition),
-    });
+    composers.send(composition, sendAt);
   }
 
   function onKeyDown(event: KeyboardEvent) {
@@ -173,6 +205,8 @@ export function Composer({ composition }: { composition: Composition }) {
 
   return (
     <section
+      ref={element}
+      style={{ "--row": row }}
       class={`composer ${isInline ? "inline" : size} ${isDropping.value ? "dropping" : ""}`}
       aria-label={draft.subject || t("newMessage")}
       onKeyDown={onKeyDown}
@@ -191,36 +225,46 @@ export function Composer({ composition }: { composition: Composition }) {
         attach([...(event.dataTransfer?.files ?? [])]);
       }}
     >
-      <TitleBar composition={composition} onClose={close} />
+      <TitleBar window={window} onClose={close} />
       <HeaderFields composition={composition} />
       {draft.text === null ? (
         <Editor
           label={t("body")}
           html={draft.html}
           signature={signatureHtml(composition.identity)}
-          hasFocus={draft.to.length > 0}
+          revision={revision.value}
           onStart={(sent) => {
-            composition.sentText = sent;
+            composition.editorText = sent;
           }}
           onChange={(html, sent) => {
-            composition.sentText = sent;
+            composition.editorText = sent;
             composition.change({ html });
           }}
           onImage={attachInline}
           onFiles={attach}
-        />
+        >
+          {draft.quote && (
+            <button
+              type="button"
+              class="quiet quote-note"
+              onClick={() => {
+                unfold();
+                wantsFocus.value = true;
+              }}
+            >
+              <Icon name="more" />
+              {t("showQuote")}
+            </button>
+          )}
+        </Editor>
       ) : (
-        <PlainEditor
-          text={draft.text}
-          hasFocus={draft.to.length > 0}
-          onChange={(text) => composition.change({ text })}
-          onFiles={attach}
-        />
+        <PlainEditor text={draft.text} onChange={(text) => composition.change({ text })} onFiles={attach} />
       )}
+      {draft.pendingQuote && <progress class="quote-note" aria-label={t("quote")} />}
       <Files composition={composition} />
-      {warning.value && (
+      {alert && (
         <p class="warning" role="alert">
-          {warning.value}
+          {alert}
         </p>
       )}
       {waiting.value && (
@@ -233,7 +277,7 @@ export function Composer({ composition }: { composition: Composition }) {
       )}
       <footer>
         <button type="button" class="primary" title="Ctrl+Enter" onClick={() => send()}>
-          {mayGoWithout.value && warning.value ? t("sendAnyway") : t("send")}
+          {alert && alert === asked.value ? t("sendAnyway") : t("send")}
         </button>
         {delayMsMax(app.connection) > 0 && (
           <IconButton icon="clock" label={t("sendLater")} onClick={() => (isScheduling.value = mayBeSent())} />
@@ -260,7 +304,7 @@ export function Composer({ composition }: { composition: Composition }) {
         >
           {t("plainText")}
         </button>
-        <IconButton icon="trash" label={t("discard")} onClick={discard} />
+        <IconButton icon="trash" label={t("discard")} onClick={() => composers.discard(composition)} />
       </footer>
       {isScheduling.value && (
         <SendLater delayMsMax={delayMsMax(app.connection)} onPick={send} onClose={() => (isScheduling.value = false)} />

@@ -9,7 +9,6 @@ export function sentText(root: HTMLElement): SentText {
   // A document without a window loads no images.
   const copy = document.implementation.createHTMLDocument().importNode(root, true);
   copy.querySelector(".squire-image-resize-container")?.remove();
-  copy.querySelector(":scope > [data-signature]")?.removeAttribute("data-signature");
   const pictures: Picture[] = [];
   for (const image of copy.querySelectorAll("img")) {
     const { cid, remoteSrc } = image.dataset;

@@ -1,12 +1,14 @@
 /** Rich-text editor for messages and signatures, based on Squire. */
 import { useSignal } from "@preact/signals";
-import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
+import type { ComponentChildren } from "preact";
+import { useLayoutEffect, useRef } from "preact/hooks";
 import Squire from "squire-rte";
 import type { SentText } from "../mail/drafts.ts";
 import { t } from "../texts/index.ts";
 import { sanitizeToFragment, sentText } from "./editor-html.ts";
 import { IconButton } from "./icons.tsx";
 import { LinkDialog } from "./link-dialog.tsx";
+import { replaceSignature } from "./signature.ts";
 import { TextStyleMenus } from "./text-style-menus.tsx";
 
 /**
@@ -29,7 +31,10 @@ interface EditorProps {
   html: string;
   /** Signature of the sending identity. Changing it replaces the signature in the text. */
   signature?: string;
-  hasFocus?: boolean;
+  /** Changing it loads `html` again, which has grown at its end. */
+  revision?: number;
+  /** Shown below the text. */
+  children?: ComponentChildren;
   onStart?: (sent: SentText) => void;
   onChange: (html: string, sent: SentText) => void;
   /** Resolves to the attributes of the `<img>` to insert, or to null if the picture is refused. */
@@ -38,27 +43,32 @@ interface EditorProps {
   onFiles?: (files: File[]) => void;
 }
 
-export function Editor({ label, html, signature = "", hasFocus, onStart, onChange, onImage, onFiles }: EditorProps) {
+export function Editor({
+  label,
+  html,
+  signature = "",
+  revision,
+  children,
+  onStart,
+  onChange,
+  onImage,
+  onFiles,
+}: EditorProps) {
   const isLinking = useSignal(false);
   const takeFiles = onFiles ?? ((files: File[]) => files.map(insertImage));
   const root = useRef<HTMLDivElement>(null);
   const squire = useRef<Squire | null>(null);
+  const known = useRef("");
 
-  // Focus before the first paint: keys typed without focus would trigger shortcuts.
   useLayoutEffect(() => {
     if (!root.current) return;
     const editor = new Squire(root.current, { sanitizeToDOMFragment: sanitizeToFragment });
     squire.current = editor;
-    editor.setHTML(html);
-    editor.moveCursorToStart();
-    if (hasFocus) editor.focus();
-    onStart?.(sentText(root.current));
-    let known = editor.getHTML();
     const read = () => {
       const edited = editor.getHTML();
       // Initialisation also fires an input event.
-      if (edited === known) return;
-      known = edited;
+      if (edited === known.current) return;
+      known.current = edited;
       onChange(edited, sentText(editor.getRoot()));
     };
     editor.addEventListener("input", read);
@@ -77,14 +87,31 @@ export function Editor({ label, html, signature = "", hasFocus, onStart, onChang
     };
   }, []);
 
+  useLayoutEffect(() => {
+    const editor = squire.current;
+    if (!editor) return;
+    const { children: blocks } = editor.getRoot();
+    const { startContainer } = editor.getSelection();
+    const index = known.current ? [...blocks].findIndex((block) => block.contains(startContainer)) : -1;
+    editor.setHTML(html);
+    editor.moveCursorToStart();
+    // The caret returns to the end of its paragraph.
+    const last = blocks[index] && document.createTreeWalker(blocks[index], NodeFilter.SHOW_TEXT).lastChild();
+    if (blocks[index]) {
+      const range = document.createRange();
+      range.setStart(last ?? blocks[index], last?.textContent?.length ?? 0);
+      editor.setSelection(range);
+    }
+    onStart?.(sentText(editor.getRoot()));
+    known.current = editor.getHTML();
+  }, [revision]);
+
   const shownSignature = useRef(signature);
-  useEffect(() => {
+  useLayoutEffect(() => {
     if (signature === shownSignature.current || !root.current) return;
+    squire.current?.saveUndoState();
+    replaceSignature(root.current, shownSignature.current, signature);
     shownSignature.current = signature;
-    const next = sanitizeToFragment(signature);
-    const own = root.current.querySelector(":scope > [data-signature]");
-    if (own) own.replaceWith(next.lastChild ?? "");
-    else root.current.insertBefore(next, root.current.querySelector(":scope > blockquote")?.previousSibling ?? null);
   }, [signature]);
 
   async function insertImage(file: File) {
@@ -133,6 +160,7 @@ export function Editor({ label, html, signature = "", hasFocus, onStart, onChang
           takeFiles(files);
         }}
       />
+      {children}
       <div class="formats" role="toolbar" aria-label={t("formatting")}>
         <button
           type="button"

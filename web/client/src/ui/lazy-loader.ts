@@ -5,7 +5,7 @@
 import { signal } from "@preact/signals";
 import { sleep } from "../jmap/http.ts";
 
-type LazyChunk = typeof import("./lazy-chunk.ts");
+export type LazyChunk = typeof import("./lazy-chunk.ts");
 
 const RETRY_DELAY_MS = 1_000;
 

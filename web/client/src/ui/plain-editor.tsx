@@ -22,18 +22,26 @@ function asPlain(draft: Draft, { text, pictures }: SentText): Draft {
 
 /** Converts a new draft to plain text if the user has last chosen that. */
 export function inPreferredFormat(draft: Draft): Draft {
-  if (!readStored(localStorage, PREFERENCE_KEY, false)) return draft;
-  const sent = sentTextOfHtml(draft.html);
+  return readStored(localStorage, PREFERENCE_KEY, false) ? asPlain(draft, sentTextOfHtml(draft.html)) : draft;
+}
+
+/** Appends the quotation to a plain-text draft, where it is never folded. */
+export function withPlainQuote(draft: Draft): Draft {
+  const { quote, inReplyTo } = draft;
+  if (!quote) return draft;
   // A reply does not send the original's pictures back as files.
-  return asPlain(draft, draft.inReplyTo ? { ...sent, pictures: [] } : sent);
+  const { attachments } = asPlain(draft, inReplyTo ? { ...quote.sent, pictures: [] } : quote.sent);
+  const text = `${draft.text}${draft.text?.endsWith("\n") ? "\n" : "\n\n"}${quote.sent.text}`;
+  return { ...draft, attachments, text, html: draft.html + quote.html, quote: null };
 }
 
 export function toggleFormat(composition: Composition): void {
+  composition.unfoldQuote();
   const draft = composition.current;
   writeStored(localStorage, PREFERENCE_KEY, draft.text === null);
   if (draft.text === null) {
     composition.change(asPlain(draft, composition.sentText));
-    composition.sentText = { html: "", text: "", pictures: [] };
+    composition.editorText = { html: "", text: "", pictures: [] };
   } else if (draft.text === asPlain(draft, sentTextOfHtml(draft.html)).text) {
     // The text is unchanged, so its formatting and pictures return.
     composition.change({ text: null, attachments: draft.attachments.filter(({ wasInline }) => !wasInline) });
@@ -45,24 +53,26 @@ export function toggleFormat(composition: Composition): void {
 
 interface PlainEditorProps {
   text: string;
-  hasFocus: boolean;
   onChange: (text: string) => void;
   onFiles: (files: File[]) => void;
 }
 
-export function PlainEditor({ text, hasFocus, onChange, onFiles }: PlainEditorProps) {
+export function PlainEditor({ text, onChange, onFiles }: PlainEditorProps) {
   const field = useRef<HTMLTextAreaElement>(null);
   useLayoutEffect(() => {
-    field.current?.setSelectionRange(0, 0);
-    if (hasFocus) field.current?.focus();
-  }, []);
+    const area = field.current;
+    if (!area || area.value === text) return;
+    // Setting the value moves the caret to the end.
+    const { selectionStart, selectionEnd } = area;
+    area.value = text;
+    area.setSelectionRange(selectionStart, selectionEnd);
+  }, [text]);
   return (
     <textarea
       ref={field}
       class="editor"
       aria-label={t("body")}
       dir="auto"
-      value={text}
       onInput={(event) => onChange(event.currentTarget.value)}
       onPaste={({ clipboardData }) => {
         // Office programs put a picture of the copied text beside it.

@@ -7,7 +7,6 @@ import { displayName, formatAddress, isAddress, parseAddresses, withoutDuplicate
 import { matchingAddresses, type Suggestion } from "../mail/contacts.ts";
 import { t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
-import { takeFocus } from "./focus.ts";
 
 const OFFERS_MAX = 6;
 
@@ -27,18 +26,16 @@ interface RecipientsProps {
   name: string;
   addresses: EmailAddress[];
   contacts: Suggestion[];
-  hasFocus?: boolean;
   onChange: (addresses: EmailAddress[]) => void;
+  /** Reports the text that is not a chip yet. */
+  onText: (text: string) => void;
 }
 
-export function Recipients({ label, name, addresses, contacts, hasFocus = false, onChange }: RecipientsProps) {
+export function Recipients({ label, name, addresses, contacts, onChange, onText }: RecipientsProps) {
   const typed = useSignal("");
   const picked = useSignal<number | null>(null);
   const input = useRef<HTMLInputElement>(null);
-  // Focus before the first paint: keys typed without focus would trigger shortcuts.
-  useLayoutEffect(() => {
-    if (hasFocus) takeFocus(input.current);
-  }, []);
+  useLayoutEffect(() => onText(typed.value), [typed.value]);
   useLayoutEffect(() => {
     if (document.activeElement === input.current) input.current?.scrollIntoView({ block: "nearest" });
   }, [addresses.length]);

@@ -4,6 +4,7 @@ import { useEffect } from "preact/hooks";
 import type { App } from "../app.ts";
 import type { Email, EmailSummary } from "../jmap/types.ts";
 import { cancelInPlace, cancelScheduled, delayMsMax, loadScheduled, type ScheduledMessage } from "../mail/scheduled.ts";
+import { removeTeamCopy } from "../mail/sent-mail.ts";
 import { formatCount, mediumDate, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { Dialog } from "./dialog.tsx";
@@ -44,10 +45,15 @@ function useScheduled(): ScheduledMessage[] {
   return messages.value;
 }
 
+function removeCopy(app: App, { emailId }: ScheduledMessage): Promise<void> {
+  return removeTeamCopy(app.store, app.shared.stores.peek(), emailId);
+}
+
 async function cancel(app: App, message: ScheduledMessage): Promise<void> {
   const wasCanceled = await cancelScheduled(app.store, message);
   revision.value += 1;
   if (!wasCanceled) return app.notify(t("tooLate"));
+  await removeCopy(app, message);
   // The cache may still hold a message that was deleted.
   const [draft] = await app.store.readPlaces([message.emailId]);
   app.notify(t(draft ? "sendingCanceled" : "canceledWithoutDraft"));
@@ -65,6 +71,7 @@ export function offerToCancel(app: App, emails: EmailSummary[]): void {
     if ((await app.ask({ title: t("scheduled"), text: t("stillScheduled"), action: t("doNotSend") })) === null) return;
     const results = await Promise.all(messages.map((message) => cancelInPlace(app.store, message)));
     revision.value += 1;
+    await Promise.all(messages.filter((_, index) => results[index]).map((message) => removeCopy(app, message)));
     app.notify(t(results.every(Boolean) ? "sendingCanceled" : "tooLate"));
   };
   offer().catch((error) => app.reportFailure(error));

@@ -2,6 +2,7 @@
 import type { App } from "../app.ts";
 import { failureReason } from "../failure-reason.ts";
 import { MethodError } from "../jmap/connection.ts";
+import { SignedOut } from "../jmap/http.ts";
 import { Canceled } from "../jmap/outbox.ts";
 import { DraftSuperseded, FileTooLarge } from "../mail/composition.ts";
 import { CreationRefused, PerhapsSent } from "../mail/submission.ts";
@@ -16,6 +17,8 @@ export interface Sending {
   doneText: string;
   /** Called if the mail is not sent to anyone, because it was refused or canceled. */
   onUnsent: () => void;
+  /** Handles a refusal in place of `onUnsent` and the notice. */
+  onRefused?: (text: string) => void;
 }
 
 /** Codes at the start of an SMTP reply; the group is the subject and detail of the enhanced one (RFC 3463 §2). */
@@ -46,7 +49,7 @@ export function sendFailure(error: unknown): string {
   return codes ? explained(t("messageRefused")) : failureReason(error);
 }
 
-export function followSending(app: App, { accepted, cancel, doneText, onUnsent }: Sending): void {
+export function followSending(app: App, { accepted, cancel, doneText, onUnsent, onRefused }: Sending): void {
   let isCanceled = false;
   const undo = () => {
     isCanceled = true;
@@ -71,10 +74,13 @@ export function followSending(app: App, { accepted, cancel, doneText, onUnsent }
       if (!isCanceled && [sending, null].includes(app.notice.peek())) app.notify(doneText, undo);
     },
     (error) => {
-      if (isCanceled || error instanceof Canceled) return;
+      if (isCanceled || error instanceof Canceled || error instanceof SignedOut) return;
       if (error instanceof PerhapsSent) return app.notify(t("perhapsSent"), undo);
+      const text = t("notSent", { reason: sendFailure(error) });
+      app.dismiss(sending);
+      if (onRefused) return onRefused(text);
       onUnsent();
-      app.notify(t("notSent", { reason: sendFailure(error) }));
+      app.notify(text);
     },
   );
 }

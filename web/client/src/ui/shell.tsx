@@ -80,14 +80,12 @@ export function Shell() {
   const app = useApp();
   const isMenuOpen = useSignal(false);
   const { view, threadId, emailId } = app.route.value;
-  const composition = app.composition.value;
   const asking = app.asking.value;
   const editedRule = app.editedRule.value;
   const appliedRules = app.appliedRules.value;
-  const { ApplyDialog, Composer, Conversation, FiltersView, QuestionDialog, RuleEditor, SettingsView } =
+  const { ApplyDialog, ComposerWindows, Conversation, FiltersView, QuestionDialog, RuleEditor, SettingsView } =
     lazyChunk.value ?? {};
-  if (!lazyChunk.value && (composition || threadId || appliedRules || asking || view !== "mail"))
-    void requireLazyChunk();
+  if (!lazyChunk.value && (threadId || appliedRules || asking || view !== "mail")) void requireLazyChunk();
   const open = (view: "settings" | "filters" | "contacts") => {
     isMenuOpen.value = false;
     app.go({ view });
@@ -156,7 +154,7 @@ export function Shell() {
           <Icon name="drafts" />
         </button>
       )}
-      {composition && Composer && <Composer key={composition} composition={composition} />}
+      {ComposerWindows && <ComposerWindows />}
       {editedRule && RuleEditor && <RuleEditor key={editedRule} {...editedRule} />}
       {appliedRules && ApplyDialog && <ApplyDialog key={appliedRules} rules={appliedRules} />}
       {app.isHelpOpen.value && <Help />}

@@ -235,7 +235,7 @@ test("with all disks full, one signs in, hears what finds no room, deletes mail,
   await page.locator("input[type=file]").setInputFiles({ name: "a.txt", mimeType: "", buffer: Buffer.from("text") });
   await page.locator(".composer .warning", { hasText: "a.txt" }).waitFor();
   await page.keyboard.press("Escape");
-  await page.getByText("The action failed").waitFor();
+  await page.getByText("Draft not saved").waitFor();
   await button("Discard").click();
   await page.locator(".row-subject", { hasText: "Ballast" }).click();
   await page.keyboard.press("#");

@@ -86,6 +86,7 @@ async function answer(kind: "Reply" | "Forward"): Promise<{ text: string; files:
   const subject = crypto.randomUUID();
   await page.locator(".answers").getByText(kind, { exact: true }).click();
   await page.locator(".editor").waitFor();
+  if (kind === "Reply") await page.getByRole("button", { name: "Subject", exact: true }).click();
   await page.getByLabel("Subject").fill(subject);
   await page.keyboard.press("Escape");
   const query = async () => (await cluster.call<{ ids: Id[] }>(account, "Email/query", { filter: { subject } })).ids;

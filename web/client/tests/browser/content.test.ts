@@ -55,7 +55,7 @@ async function open(subject: string, text: string, type = "text/html"): Promise<
 
 async function answer(kind: "Reply" | "Forward"): Promise<void> {
   await page.locator(".answers").getByText(kind).click();
-  await page.locator(".editor").waitFor();
+  await page.locator(kind === "Forward" ? ".editor [data-quote]" : ".editor").waitFor();
   if (kind === "Forward") await page.getByLabel("To", { exact: true }).fill("clara@example.org");
 }
 

@@ -65,7 +65,7 @@ export const WRITING_TASKS: Record<string, Task> = {
       await page.keyboard.press("Control+Home");
       await page.keyboard.type(text);
       await page.locator(".composer").getByRole("button", { name: "Close" }).click();
-      await desk.notice("Kept in Drafts");
+      await desk.notice("Saved to Drafts");
     };
     const view = { subject: "Report", details: ({ preview }: Email) => [preview.trim()] };
     await desk.write("Report");

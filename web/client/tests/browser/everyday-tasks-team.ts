@@ -34,7 +34,10 @@ export const TEAM_TASKS: Record<string, Task> = {
     return async () => {
       const details = ({ from }: Email) => [`from:${from?.[0]?.email}`];
       await desk.expectMail(ben, { subject: "Order", details }, [`Inbox: Re: Order from:${team}`]);
-      await desk.expectMail(anna, { subject: "Order", accountId }, ["Inbox: Order $answered $seen"]);
+      await desk.expectMail(anna, { subject: "Order", accountId }, [
+        "Inbox: Order $answered $seen",
+        "Sent: Re: Order $seen",
+      ]);
     };
   },
 

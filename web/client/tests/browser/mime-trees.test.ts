@@ -132,7 +132,7 @@ async function checkTree(seed: number): Promise<void> {
   });
 
   await page.locator(".answers").getByText("Forward").click();
-  await page.locator(".editor").waitFor();
+  await page.locator(".editor [data-quote]").waitFor();
   await page.waitForFunction(() => [...document.images].every((image) => image.complete));
   const complete = await page.evaluate(visibleContent, ".editor");
   const pictures = page.locator(".editor img");
@@ -246,9 +246,10 @@ test("a message in base64 and a file with an invalid type keep their bytes", { s
 test("a reply to all shows Bcc only on request", { skip }, async () => {
   await open("From: ben@example.org\r\nCc: dora@example.org\r\nSubject: Copied\r\n\r\nHi\r\n");
   await page.keyboard.press("a");
-  await page.locator("#recipients-cc").waitFor();
-  assert.equal(await page.locator("#recipients-bcc").count(), 0);
+  await page.locator("[id^=recipients-cc]").waitFor();
+  assert.equal(await page.locator("[id^=recipients-bcc]").count(), 0);
   await page.getByRole("button", { name: "Bcc", exact: true }).click();
-  await page.locator("#recipients-bcc").waitFor();
+  await page.locator("[id^=recipients-bcc]").waitFor();
+  await page.getByRole("button", { name: "Subject", exact: true }).click();
   await saveAs("Copied back");
 });

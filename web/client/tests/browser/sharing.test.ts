@@ -154,6 +154,13 @@ test("sharing: a reply is from the team, and marks the team's message", { skip }
   await button(annas, "Send").click();
   await annas.getByRole("img", { name: "Replied" }).waitFor();
   await expectMail(anna, "Re: Order", [`Sent: Re: Order ${team}`], { details: ({ from }) => [`${from?.[0]?.email}`] });
+  // The team's copy joins the conversation. It is removed, because the next test forwards the latest message.
+  await annas.getByRole("article").nth(1).waitFor();
+  const { accounts } = await cluster.session(anna);
+  const accountId = Object.keys(accounts).find((id) => accounts[id]?.name === team);
+  const { ids } = await cluster.call<{ ids: string[] }>(anna, "Email/query", { accountId, filter: { from: team } });
+  await cluster.call(anna, "Email/set", { accountId, destroy: ids });
+  await annas.getByRole("article").nth(1).waitFor({ state: "detached" });
   await toolbar(annas).getByRole("button", { name: "Archive" }).click();
   await folder(annas, team, "Archive").click();
   await open(annas, "Order");
@@ -404,7 +411,7 @@ test("sharing: mail goes out as the team until the user leaves it, and undo remo
   );
   await annas.locator(".answers").getByRole("button", { name: "Reply", exact: true }).click();
   await button(annas, "Send").click();
-  await expectMail(anna, "Catalogue", ["Inbox: Catalogue $answered $seen"], shared);
+  await expectMail(anna, "Catalogue", ["Inbox: Catalogue $answered $seen", "Sent: Re: Catalogue $seen"], shared);
   await button(annas, "Undo").click();
   await expectMail(anna, "Catalogue", ["Inbox: Catalogue $seen"], shared);
   await expectMail(anna, "Catalogue", ["Drafts: Re: Catalogue"]);
@@ -412,7 +419,7 @@ test("sharing: mail goes out as the team until the user leaves it, and undo remo
   cluster.command("account", "team", "remove", team, anna.user);
   await notice(annas, `You no longer have access to ${team}.`);
   await button(annas, "Send").click();
-  await notice(annas, "Not sent: You may not send from this address.");
+  await annas.locator(".composer").getByText("Not sent: You may not send from this address.").waitFor();
   await expectMail(anna, "Catalogue", ["Drafts: Re: Catalogue"]);
 });
 

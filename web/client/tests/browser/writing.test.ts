@@ -133,7 +133,7 @@ test("a refusal names the recipient without codes; Back closes the composer on a
   await page.waitForFunction(() => history.state?.isCovered);
   await page.goBack();
   await page.locator(".composer").waitFor({ state: "detached" });
-  await page.getByText("Kept in Drafts").waitFor();
+  await page.getByText("Saved to Drafts").waitFor();
 });
 
 test("plain text is sent alone, and is remembered", async () => {
@@ -239,7 +239,10 @@ test("a message that waits for an upload is not displaced in silence", async () 
   await button("Send").click();
   await page.getByText("when the upload has finished").waitFor();
   await button("Compose").first().click();
-  await page.getByText("Not sent: Kept in Drafts").waitFor();
+  await page.locator(".composer.minimised").getByRole("heading", { name: "Slow" }).click();
+  await page.getByText("when the upload has finished").waitFor();
+  await page.keyboard.press("Escape");
+  await page.getByText("Not sent: Saved to Drafts").waitFor();
 });
 
 test("a signature has a link and a logo, which is sent as a part and is not taken for an attachment", async () => {
@@ -263,7 +266,7 @@ test("a signature has a link and a logo, which is sent as a part and is not take
   await page.getByRole("link", { name: "Inbox" }).click();
   await write("Plan attached");
   await button("Send").click();
-  await button("Send without").click();
+  await button("Send anyway").click();
   const { attachments, bodyValues } = await sentEmail();
   const html = bodyValues.html?.value ?? "";
   assert.match(html, /<a href="https:\/\/example.org">Our site/);

@@ -74,6 +74,7 @@ test("flowed text has short lines, and reads back as it was typed", () => {
 });
 
 test("a plain-text signature follows the sender", () => {
+  assert.equal(withSignature("Ask\nAnna\n\nAnna\n", "Anna", "Board"), "Ask\nAnna\n\nBoard\n");
   assert.equal(withSignature("Hi\n\nAnna\n", "Anna", "$& Board"), "Hi\n\n$& Board\n");
   assert.equal(withSignature("Hi\n\nBen wrote:\n> x\n", "", "Board"), "Hi\n\nBoard\n\nBen wrote:\n> x\n");
 });

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Canceled } from "../../src/jmap/outbox.ts";
 import type { Email, GetResponse, Identity } from "../../src/jmap/types.ts";
-import { Composition } from "../../src/mail/composition.ts";
+import { Composition, type StoredDraft } from "../../src/mail/composition.ts";
 import { attachmentOf, emptyDraft } from "../../src/mail/drafts.ts";
 import { PerhapsSent, Submission } from "../../src/mail/submission.ts";
 import { TestAccount } from "./account.ts";
@@ -52,7 +52,7 @@ test("a draft that is written on keeps its files, however often it is saved", as
   };
   const attachments = [file("a.png", null), file("b.png", "b@x"), file("c.png", null)];
   const first = new Composition(store, [ANNA], { ...emptyDraft(ANNA), attachments });
-  first.sentText = { html: "", text: "", pictures: [{ cid: "b@x", name: "b.png", data: "" }] };
+  first.editorText = { html: "", text: "", pictures: [{ cid: "b@x", name: "b.png", data: "" }] };
   await save(first, "one");
   const [draft] = await drafts();
   const continued = {
@@ -60,7 +60,7 @@ test("a draft that is written on keeps its files, however often it is saved", as
     attachments: (draft?.attachments ?? []).map((part) => attachmentOf(part, part.cid)),
   };
   const composition = new Composition(store, [ANNA], continued, draft?.id);
-  composition.sentText = first.sentText;
+  composition.editorText = first.editorText;
   for (const subject of ["two", "three", "four"]) await save(composition, subject);
   const [saved, ...more] = await drafts();
   assert.deepEqual([saved?.subject, more], ["four", []]);
@@ -124,4 +124,46 @@ test("a draft that is discarded while it is saved can be taken back", async () =
     (await drafts()).map(({ subject }) => subject),
     ["kept"],
   );
+});
+
+test("a page that dies before or after any write to its storage leaves one sent message and no draft", async () => {
+  for (let fatal = 1, hasDied = true; hasDied; fatal += 1) {
+    const { server, store, drafts, save } = await openDrafts();
+    let [stored, steps, die] = [null as StoredDraft | null, 0, (_: boolean) => {}];
+    const step = () => (steps > 0 || stored?.sending) && ++steps === fatal && new Promise(() => die(true));
+    const write = async (_: string, record: StoredDraft | null) => {
+      const copy = structuredClone(record);
+      await step();
+      stored = copy;
+      await step();
+    };
+    const host = { unsaved: new Set<object>(), shared: [] };
+    const draft = { ...emptyDraft(ANNA), to: [ANNA] };
+    const first = new Composition(store, [ANNA], draft, null, { ...host, local: { write, writeFile() {} } });
+    await save(first, "one");
+    first.change({ subject: "two" });
+    const finished = first.send().then(() => first.settle());
+    hasDied = await Promise.race([new Promise<boolean>((resolve) => (die = resolve)), finished.then(() => false)]);
+    if (stored) {
+      const next = Composition.fromStored(store, [ANNA], stored, host);
+      await next.send().then(() => next.settle());
+    }
+    assert.deepEqual(
+      [server.sent.map((id) => server.email(id)?.subject), await drafts()],
+      [["two"], []],
+      `step ${fatal}`,
+    );
+    assert.ok(hasDied || fatal > 8);
+  }
+});
+
+test("a draft in the first format of browser storage is sent", async () => {
+  const { server, store } = await openDrafts();
+  const stored = JSON.parse(`{"id":"d","draft":{"identityId":"i1","from":{"name":null,"email":"anna@example.org"},
+    "replyTo":null,"headers":{},"to":[{"name":null,"email":"ben@example.org"}],"cc":[],"bcc":[],"subject":"Old","html":"Hi",
+    "text":null,"quote":null,"pendingQuote":null,"attachments":[],"inReplyTo":null,"references":null,"origin":null,
+    "threadId":null},"editorText":{"html":"Hi","text":"Hi","pictures":[]},"emailId":null,"earlierIds":[],"isOpen":false,
+    "isSuperseded":false,"uploads":[],"unanswered":null,"sending":{"id":"s","since":0,"sendAt":null,"plan":null}}`);
+  await Composition.fromStored(store, [ANNA], stored, { unsaved: new Set(), shared: [] }).send();
+  assert.equal(server.email(server.sent[0] ?? "")?.bodyValues.text?.value, "Hi");
 });

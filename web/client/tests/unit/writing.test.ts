@@ -14,7 +14,6 @@ import { inventedMail } from "../server/mail.ts";
 const person = (email: string, name: string | null = null): EmailAddress => ({ name, email });
 const ANNA = { id: "i1", ...person("anna@example.org", "Anna"), textSignature: "Anna <3" } as Identity;
 const WORK = { id: "i2", ...person("winter@work.example", "A. Winter"), textSignature: "" } as Identity;
-const QUOTATION = { introduction: "Ben wrote:", html: "<p>Hi</p>", attachments: [] };
 
 function received(parts: Partial<Email>): Email {
   return { id: "M1", from: [person("ben@example.org")], messageId: ["m@x"], references: ["r@x"], ...parts } as Email;
@@ -23,7 +22,7 @@ function received(parts: Partial<Email>): Email {
 test("an answer to all leaves out the writer, and nobody is named twice", () => {
   const to = [person("ANNA@example.org"), person("clara@example.org")];
   const email = received({ to, cc: [person("ben@example.org"), person("dora@example.org")], subject: "AW: Re: Plan" });
-  const draft = replyTo(email, true, [ANNA, WORK], QUOTATION);
+  const draft = replyTo(email, true, [ANNA, WORK]);
   assert.deepEqual(draft.to, [person("ben@example.org")]);
   assert.deepEqual(draft.cc, [person("clara@example.org"), person("dora@example.org")]);
   assert.equal(draft.subject, "Re: Plan");
@@ -33,27 +32,34 @@ test("an answer to all leaves out the writer, and nobody is named twice", () => 
 
 test("an answer comes from the address that was written to, and one to oneself goes on to the others", () => {
   const toWork = received({ to: [person("winter@work.example")] });
-  assert.equal(replyTo(toWork, false, [ANNA, WORK], QUOTATION).identityId, "i2");
+  assert.equal(replyTo(toWork, false, [ANNA, WORK]).identityId, "i2");
   const own = received({ from: [ANNA], to: [person("ben@example.org")] });
-  assert.deepEqual(replyTo(own, false, [ANNA, WORK], QUOTATION).to, [person("ben@example.org")]);
+  assert.deepEqual(replyTo(own, false, [ANNA, WORK]).to, [person("ben@example.org")]);
+});
+
+test("a reply to one's own message ignores its Reply-To, unless it came from a web form", () => {
+  const [ben, desk] = [[person("ben@example.org")], [person("desk@example.org")]];
+  const recipients = (to: EmailAddress[], isInSent: boolean) =>
+    replyTo(received({ from: [ANNA], to, replyTo: desk }), false, [ANNA], isInSent).to;
+  assert.deepEqual([recipients(ben, true), recipients(ben, false), recipients([ANNA], false)], [ben, ben, desk]);
 });
 
 test("a reply to a colleague goes to the colleague, even if the user may send as them", () => {
   const email = received({ from: [WORK], to: [person("staff@example.org")] });
-  const recipient = (isInSent: boolean) => replyTo(email, false, [ANNA, WORK], QUOTATION, isInSent).to[0]?.email;
+  const recipient = (isInSent: boolean) => replyTo(email, false, [ANNA, WORK], isInSent).to[0]?.email;
   assert.equal(recipient(false), WORK.email);
   assert.equal(recipient(true), "staff@example.org");
 });
 
 test("a colleague's message is not answered or forwarded in the colleague's name", () => {
   const email = received({ from: [WORK], to: [person("staff@example.org")] });
-  assert.equal(replyTo(email, false, [ANNA, WORK], QUOTATION).identityId, ANNA.id);
-  assert.equal(forward(email, [ANNA, WORK], QUOTATION).identityId, ANNA.id);
-  assert.equal(forward(email, [ANNA, WORK], QUOTATION, true).identityId, WORK.id);
+  assert.equal(replyTo(email, false, [ANNA, WORK]).identityId, ANNA.id);
+  assert.equal(forward(email, [ANNA, WORK]).identityId, ANNA.id);
+  assert.equal(forward(email, [ANNA, WORK], true).identityId, WORK.id);
 });
 
 test("a reply to all keeps a colleague whom the user may send as", () => {
-  const copied = (parts: Partial<Email>) => replyTo(received(parts), true, [ANNA, WORK], QUOTATION).cc;
+  const copied = (parts: Partial<Email>) => replyTo(received(parts), true, [ANNA, WORK]).cc;
   assert.deepEqual(copied({ to: [ANNA], cc: [WORK] }), [WORK]);
   assert.deepEqual(copied({ to: [WORK] }), []);
 });
