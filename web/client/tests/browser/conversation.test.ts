@@ -62,6 +62,7 @@ test("new messages open below the one that is being read, and the reply buttons 
   await body("Third").waitFor();
   assert.equal(await page.locator(".message:not(.folded)").count(), 3);
   await page.locator(".answers").getByText("Reply", { exact: true }).click();
+  await page.locator(".composer").getByRole("button", { name: "Show quoted text" }).click();
   await page.locator(".editor", { hasText: "Third" }).waitFor();
   await page.getByRole("button", { name: "Discard", exact: true }).click();
 });

@@ -147,7 +147,7 @@ test("single sign-on: the provider confirms a change, and ends the session by th
   await button(page, "Confirm with Example ID").click();
   await enterPassword(page, "clara");
   await button(page, "Continue").click();
-  await page.getByText("(this one)").waitFor();
+  await page.getByText("(this browser)").waitFor();
   await page.getByLabel("Device name").waitFor();
   assert.equal(await page.locator(".sessions li").count(), 1);
 
