@@ -7,7 +7,7 @@
 const PROPERTY =
   /^((background-)?color|font-(family|size|style|weight)|text-(align|decoration-line)|vertical-align|padding-\w+|margin-(top|bottom)|border-(collapse|(top|right|bottom|left)-(color|style|width)))$/;
 
-const SIMPLE_SELECTOR = /^([a-z]\w*)?(\.[\w-]+)?$/i;
+const SIMPLE_SELECTOR = /^([a-z]\w*)?(\.[a-z_][\w-]*)?$/i;
 
 /** Applies the sheets in `html` to `root`, its sanitized content. */
 export function inlinePastedStyles(html: string, root: DocumentFragment): void {
