@@ -1,5 +1,5 @@
 /** JMAP API client: method calls made in the same tick are batched into one request. */
-import { fetchAnswer, isTransient, untilAnswered, whenUnanswered } from "./http.ts";
+import { fetchAnswer, isSignedOut, isTransient, untilAnswered, whenUnanswered } from "./http.ts";
 import { postCalls } from "./post-calls.ts";
 import type { CoreCapability, Id, RefusalDetails, Session, SetError, Upload } from "./types.ts";
 
@@ -211,6 +211,7 @@ export class Connection {
       request.responseType = "json";
       request.upload.onprogress = (event) => onProgress(event.loaded / Math.max(event.total, 1));
       request.onload = () => {
+        if (request.status === 401) isSignedOut.value = true;
         if (request.status === 200 || request.status === 201) resolve(request.response);
         else if (isTransient(request.status)) resolve(null);
         else reject(new Error(`${request.status}`));

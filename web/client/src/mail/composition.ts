@@ -73,6 +73,8 @@ export interface StoredDraft {
   uploads: { id: string; name: string }[];
   unanswered: SaveRequest | null;
   sending: SendOrder | null;
+  /** True if there is nothing to save. Such a message passes only to the next session of the same page. */
+  isUnchanged?: boolean;
 }
 
 /** The session in which a message is written. */
@@ -160,7 +162,8 @@ export class Composition {
     next.earlierIds.push(...stored.earlierIds);
     next.unanswered = stored.unanswered;
     next.sending = stored.sending;
-    next.saveState.value = stored.sending?.plan ? "saved" : "changed";
+    if (stored.isUnchanged) next.saveState.value = stored.emailId ? "saved" : "clean";
+    else next.saveState.value = stored.sending?.plan ? "saved" : "changed";
     next.saving = next.recover().catch(() => {});
     host.unsaved.add(next);
     return next;
@@ -198,6 +201,7 @@ export class Composition {
       uploads,
       unanswered,
       sending,
+      isUnchanged: !this.isUnsaved,
     };
   }
 
@@ -376,6 +380,8 @@ export class Composition {
   /** Switches to the draft that the request creates, or else returns the blobs that the server lacks for it. */
   private async sendSave(request: SaveRequest): Promise<Id[]> {
     const { id, email, replacedId } = request;
+    // The next session must learn the outcome of the request that is still in the outbox.
+    if (this.host.isStopped) throw new SignedOut();
     this.unanswered = request;
     await this.writeAhead();
     const responses = await this.store.outbox.send(
@@ -460,13 +466,18 @@ export class Composition {
     const update = (share: number) => {
       this.uploads.value = this.uploads.value.map((other) => (other.id === upload.id ? { ...other, share } : other));
     };
+    let isInterrupted = false;
     try {
       const { blobId, size } = await this.store.connection.upload(file, update, upload.abort.signal);
       const type = file.type || "application/octet-stream";
       const attachment: Attachment = { blobId, size, type, name: file.name, cid };
       this.change({ attachments: [...this.current.attachments, attachment] });
+    } catch (error) {
+      // The next session uploads the file again.
+      isInterrupted = this.host.isStopped === true;
+      throw error;
     } finally {
-      this.uploads.value = this.uploads.value.filter((other) => other.id !== upload.id);
+      if (!isInterrupted) this.uploads.value = this.uploads.value.filter((other) => other.id !== upload.id);
       void this.persist();
     }
   }

@@ -19,10 +19,16 @@ const LOCK_WAIT_MS = 5_000;
 /** Drafts that this page has locked. They stay its own when a session ends. */
 const lockedIds = new Set<string>();
 
+/** Saving, sending and signing out go on without storage that takes longer. */
+const STORAGE_WAIT_MS = 10_000;
+
+/** True from a timeout until storage responds again. Nothing waits for it meanwhile. */
+let isStalled = false;
+
 let database: Promise<IDBDatabase> | null = null;
 
 export class LocalDrafts {
-  /** True if the latest write has failed: storage is full or disabled. */
+  /** True if the latest write has failed: storage is full, disabled or stalled. */
   readonly isFailing = signal(false);
 
   constructor(private readonly accountId: Id) {}
@@ -99,8 +105,24 @@ function open(): Promise<IDBDatabase> {
   });
 }
 
+/** After a timeout the request may still be committed, in its order. */
+function transact<T>(name: Table, use: (table: IDBObjectStore) => IDBRequest<T>): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const giveUp = () => {
+      isStalled = true;
+      reject(new Error("storage timeout"));
+    };
+    const timer = setTimeout(giveUp, isStalled ? 0 : STORAGE_WAIT_MS);
+    const end = () => {
+      clearTimeout(timer);
+      isStalled = false;
+    };
+    commit(name, use).finally(end).then(resolve, reject);
+  });
+}
+
 /** Resolves once the request is committed. */
-async function transact<T>(name: Table, use: (table: IDBObjectStore) => IDBRequest<T>): Promise<T> {
+async function commit<T>(name: Table, use: (table: IDBObjectStore) => IDBRequest<T>): Promise<T> {
   try {
     database ??= open();
     const transaction = (await database).transaction(name, "readwrite");

@@ -124,7 +124,8 @@ class Composers implements CompositionHost {
   close(composition: Composition): void {
     this.remove(composition);
     if (composition.isUntouched) return;
-    this.app.notify(t(unansweredSince.peek() === null ? "draftKept" : "savedLocally"));
+    const offline = this.local.isFailing.peek() ? "notSaved" : "savedLocally";
+    this.app.notify(t(unansweredSince.peek() === null ? "draftKept" : offline));
     composition.commitTyped();
     this.save(composition, this.app.notice.peek());
   }
@@ -212,11 +213,14 @@ class Composers implements CompositionHost {
     }
   }
 
-  /** Removes the user's drafts from the browser. Resolves to false if the user prefers to stay signed in. */
+  /** Removes the user's drafts from the browser. Resolves to false if the user is to stay signed in. */
   async prepareSignOut(): Promise<boolean> {
+    const sending = this.compositions.filter(({ isSending }) => isSending);
     const saved = Promise.allSettled(this.compositions.map((composition) => composition.settle()));
     await Promise.race([saved, sleep(SIGN_OUT_WAIT_MS), whenUnanswered()]);
     const isUnsaved = this.compositions.some((work) => this.unsaved.has(work)) || (await this.local.ids()).length > 0;
+    // A message was refused meanwhile, and its window says why.
+    if (sending.some(({ isOpen }) => isOpen)) return false;
     if (isUnsaved && !(await this.app.confirm(t("signOut"), t("signOutUnsaved")))) return false;
     await Promise.all(this.compositions.map((composition) => composition.abandon()));
     this.windows.value = [];

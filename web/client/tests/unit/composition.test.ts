@@ -1,9 +1,11 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { SignedOut } from "../../src/jmap/http.ts";
 import { Canceled } from "../../src/jmap/outbox.ts";
 import type { Email, GetResponse, Identity } from "../../src/jmap/types.ts";
 import { Composition, type StoredDraft } from "../../src/mail/composition.ts";
 import { attachmentOf, emptyDraft } from "../../src/mail/drafts.ts";
+import { LocalDrafts } from "../../src/mail/local-drafts.ts";
 import { PerhapsSent, Submission } from "../../src/mail/submission.ts";
 import { TestAccount } from "./account.ts";
 
@@ -155,6 +157,39 @@ test("a page that dies before or after any write to its storage leaves one sent 
     );
     assert.ok(hasDied || fatal > 8);
   }
+});
+
+const newHost = () => ({ unsaved: new Set<object>(), shared: [], isStopped: false });
+
+test("typing while the session ends leaves one draft", async (t) => {
+  const { store, drafts, save } = await openDrafts();
+  const host = newHost();
+  const first = new Composition(store, [ANNA], emptyDraft(ANNA), null, host);
+  const expired = t.mock.method(globalThis, "fetch", async () => Response.json({}, { status: 401 }));
+  await assert.rejects(save(first, "one"), SignedOut);
+  host.isStopped = true;
+  await assert.rejects(save(first, "two"), SignedOut);
+  expired.mock.restore();
+  await Composition.fromStored(store, [ANNA], first.stored(), newHost()).save();
+  const subjects = (await drafts()).map(({ subject }) => subject);
+  assert.deepEqual(subjects, ["two"]);
+});
+
+test("the next session gets an interrupted upload, and saves no untouched message", async (t) => {
+  const { store, drafts } = await openDrafts();
+  const first = new Composition(store, [ANNA], emptyDraft(ANNA), null, { ...newHost(), isStopped: true });
+  await Composition.fromStored(store, [ANNA], first.stored(), newHost()).save();
+  t.mock.method(store.connection, "upload", () => Promise.reject(new SignedOut()));
+  await assert.rejects(first.attach(new File(["a"], "a.txt")), SignedOut);
+  assert.deepEqual([(await drafts()).length, first.stored().uploads[0]?.name], [0, "a.txt"]);
+});
+
+test("browser storage that hangs is waited for only once", async (t) => {
+  Object.assign(globalThis, { indexedDB: { open: () => ({}) } });
+  const delays: number[] = [];
+  t.mock.method(globalThis, "setTimeout", (run: () => void, ms: number) => delays.push(ms) && queueMicrotask(run));
+  const local = new LocalDrafts("a");
+  assert.deepEqual([await local.ids(), await local.ids(), delays], [[], [], [10_000, 0]]);
 });
 
 test("a draft in the first format of browser storage is sent", async () => {
