@@ -12,7 +12,7 @@ export class FaultyLink {
   address = "";
   private state: LinkState = "up";
   private readonly sockets = new Set<Socket>();
-  private readonly server = createServer({ noDelay: true });
+  private readonly server = createServer({ noDelay: true }).unref();
 
   static async to(address: string): Promise<FaultyLink> {
     const [link, { protocol, port }] = [new FaultyLink(), new URL(address)];
