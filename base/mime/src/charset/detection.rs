@@ -57,7 +57,8 @@ impl BodyDecoder {
                 TextDecoder::Labelled(declared) if declared.encoding() != UTF_8 => {
                     is_mislabelled_utf8(bytes, declared.encoding()).then(TextDecoder::guessed)
                 }
-                _ => is_legacy_text(bytes).then(|| detect(bytes)),
+                _ if is_legacy_text(bytes) => Some(detect(bytes)),
+                _ => has_only_legacy_bytes(bytes).then(TextDecoder::guessed),
             };
             if let Some(decoder) = detected {
                 (self.decoder, self.is_detected) = (decoder, true);
@@ -96,13 +97,21 @@ fn is_legacy_text(bytes: &[u8]) -> bool {
     let (mut invalid, mut distinct) = (0_usize, 0_u128);
     for byte in bytes.utf8_chunks().flat_map(|chunk| chunk.invalid()) {
         invalid += 1;
-        // Lower bytes are mostly punctuation, which the Windows code pages have in common.
-        if let Some(bit) = byte.checked_sub(0xa0) {
-            distinct |= 1_u128 << bit;
+        // The other bytes are mostly punctuation, which the Windows code pages have in common.
+        if matches!(byte, 0x8a | 0x8c..=0x8f | 0x9a | 0x9c..) {
+            distinct |= 1_u128 << (byte - 0x80);
         }
     }
     // Up to half of the bytes of EUC-JP form valid UTF-8 by accident.
     distinct.count_ones() >= DISTINCT_BYTES_MIN && 3 * invalid > eight_bit(bytes).count()
+}
+
+/// True if a chunk is invalid UTF-8 in several places, and has no valid multi-byte character.
+fn has_only_legacy_bytes(bytes: &[u8]) -> bool {
+    let mut errors = bytes
+        .utf8_chunks()
+        .filter(|chunk| !chunk.invalid().is_empty());
+    bytes.utf8_chunks().all(|chunk| chunk.valid().is_ascii()) && errors.nth(1).is_some()
 }
 
 /// Detects the charset from the words with 8-bit bytes, so that markup does not fill the sample.
@@ -128,7 +137,12 @@ mod tests {
     const RUSSIAN: &str = "Добрый день! Высылаю вам счёт за прошлый месяц.";
     const JAPANESE: &str = "いつもお世話になっております。請求書をお送りします。";
 
-    const TEXTS: [(&str, &str); 7] = [
+    const TEXTS: [(&str, &str); 9] = [
+        (
+            "windows-1250",
+            "Dzień dobry, proszę o fakturę, dziękuję. Łódź",
+        ),
+        ("windows-1252", "Viele Grüße an Frau Müller"),
         ("koi8-r", RUSSIAN),
         ("windows-1251", RUSSIAN),
         ("shift_jis", JAPANESE),
