@@ -59,6 +59,7 @@ export interface Operations {
   "move-unpin": { request: { address: Address }; reply: { done: boolean }; read_only: false };
   "move-rate": { request: { bytes_per_second?: number | null }; reply: { done: boolean }; read_only: false };
   "rebalance": { request: { plan?: boolean }; reply: { moves: Array<AccountMoveRequest>; shards: Array<ShardLoad>; unreached: Array<UnreachedNode> }; read_only: false };
+  "migration-check": { request: { accounts: Array<MigrationAccount> }; reply: { migration_checks: Array<MigrationCheck> }; read_only: true };
   "migration-start": { request: { accounts: Array<MigrationAccount>; dry_run?: boolean; force?: boolean }; reply: { migration_outcomes: Array<MigrationOutcome> }; read_only: false };
   "migration-change": { request: { action: MigrationAction; dry_run?: boolean; users: Array<Address> }; reply: { migration_outcomes: Array<MigrationOutcome> }; read_only: false };
   "migration-list": { request: { after?: string | null; limit?: number | null; users?: Array<Address> }; reply: { migrations: Array<MigrationInfo>; next?: string | null; rate_bytes_per_second: number | null }; read_only: true };
@@ -76,6 +77,7 @@ export interface Operations {
   "cluster-scrub": { request: Record<string, never>; reply: { done: boolean }; read_only: false };
   "bayes-learn": { request: { label?: TrainingLabel | null; messages: Array<BayesTrainingMessage>; user?: Address | null }; reply: { learnt: number; next: number | null; read: number }; read_only: false };
   "bayes-learn-mailbox": { request: { after?: number | null; label?: TrainingLabel | null; mailbox: string; user: Address }; reply: { learnt: number; next: number | null; read: number }; read_only: false };
+  "bayes-seed": { request: { user: Address }; reply: { learnt: number; next: number | null; read: number }; read_only: false };
   "bayes-stats": { request: { user?: Address | null }; reply: BayesStatistics; read_only: true };
   "bayes-score": { request: { tokens: string; user?: Address | null }; reply: BayesClassification; read_only: true };
   "bayes-forget": { request: { user?: Address | null }; reply: { done: boolean }; read_only: false };
@@ -160,6 +162,9 @@ export interface Operations {
   "journal/add": { request: { account?: Address | null; domain?: Domain | null; to: Address }; reply: { journal_reply: JournalReply }; read_only: false };
   "journal/remove": { request: { account?: Address | null; domain?: Domain | null; to: Address }; reply: { journal_reply: JournalReply }; read_only: false };
   "journal/list": { request: Record<string, never>; reply: { journal_reply: JournalReply }; read_only: true };
+  "namespace/set": { request: { explicit_inbox?: boolean; other_users?: string | null; personal?: string; public?: string | null; public_owner?: Address | null; scope: ScriptOwner; separator: string }; reply: { namespace_reply: NamespaceReply }; read_only: false };
+  "namespace/remove": { request: { scope: ScriptOwner }; reply: { namespace_reply: NamespaceReply }; read_only: false };
+  "namespace/list": { request: Record<string, never>; reply: { namespace_reply: NamespaceReply }; read_only: true };
   "administrator/list": { request: Record<string, never>; reply: { administrator_reply: AdministratorReply }; read_only: true };
   "administrator/set": { request: { address: Address; grant: RoleGrantInput }; reply: { administrator_reply: AdministratorReply }; read_only: false };
   "administrator/remove": { request: { address: Address }; reply: { administrator_reply: AdministratorReply }; read_only: false };
@@ -213,6 +218,7 @@ export const READ_OPERATIONS: readonly string[] = [
   "move-list",
   "move-show",
   "move-pins",
+  "migration-check",
   "migration-list",
   "node-list",
   "cluster-verify",
@@ -255,6 +261,7 @@ export const READ_OPERATIONS: readonly string[] = [
   "trace/logins",
   "trace/audit",
   "journal/list",
+  "namespace/list",
   "administrator/list",
   "administrator/token-list",
   "message/search",
@@ -413,17 +420,21 @@ export type MessageReply = { found: MessagePage } | { removed: UidSet } | { chun
 export type MessageTrace = { events: Array<TraceEventInfo>; log_id: string; outcomes: Array<RecipientOutcomeInfo> };
 export type MetricHistory = { incomplete: Array<string>; points: Array<MetricPoint>; step_seconds: number };
 export type MetricPoint = { accept_latency_us: number | null; bounced: number | null; deferred: number | null; disk_free_bytes: number | null; nodes: number; queued: number | null; received: number | null; rejected: number | null; sent: number | null; spam: number | null; time: string };
-export type MigrationAccount = { login?: string | null; password?: Secret | null; user: Address };
+export type MigrationAccount = { exceptions?: MigrationExceptions; login?: string | null; password?: Secret | null; user: Address };
 export type MigrationAction = "cancel" | { cutover: MigrationActionCutover } | { rollback: MigrationActionRollback } | { finish: MigrationActionFinish };
 export type MigrationActionCutover = { force?: boolean; rollback_seconds: number };
 export type MigrationActionFinish = { force?: boolean };
 export type MigrationActionRollback = { force?: boolean };
+export type MigrationCheck = { colleagues: Array<Address>; differences: Array<string>; error: string | null; owns_public_folders: boolean; public_folders: Array<string>; user: Address };
+export type MigrationExceptions = { accept?: Array<string>; clear?: boolean; exclude?: Array<string>; no_training?: boolean };
 export type MigrationInfo = { aborted: string | null; backend: string; bytes: number; error: string | null; failed: number; failures: Array<string>; messages: number; messages_total: number; needs_attention: boolean; notes: Array<string>; pause_ms: number | null; pending: boolean; rollback_until: string | null; seconds_left: number | null; started: string; state: MigrationState; synced: string | null; user: Address };
 export type MigrationOutcome = { error: string | null; preview?: MigrationPreview | null; skipped: boolean; user: Address };
 export type MigrationPreview = { bytes: number; failures: Array<string>; folders: number; messages: number; notes: Array<string> };
 export type MigrationState = "copying" | "following" | "cutting-over" | "cut-over" | "rolling-back" | "rolled-back" | "cancelled" | "finished";
 export type MigrationSummary = { example: string | null; failing: number; is_abandoned: boolean; node: string | null; states: Record<string, number> };
 export type MissingReplicas = { advice?: string | null; have: number; shards: Array<number>; want: number; why: string };
+export type NamespaceInfo = { explicit_inbox: boolean; other_users: string | null; personal: string; public: string | null; public_owner: Address | null; scope: ScriptOwner; separator: string };
+export type NamespaceReply = { changed: boolean; namespaces: Array<NamespaceInfo> };
 export type NewRule = { action: RuleAction; comment?: string | null; conditions: RuleConditionsInput; enforced?: boolean; expires_in_seconds?: number | null; message?: string | null; scope?: RuleScopeInput };
 export type NewSecondFactor = { key: Secret; recovery_codes: Array<Secret>; uri: Secret };
 export type NodeLatency = { apply_ms: number; fsync_ms: number; read_barrier_ms: number; read_ms: number; round_trip_ms: number | null };
