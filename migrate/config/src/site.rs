@@ -31,6 +31,8 @@ pub struct Site {
     pub left_out: Vec<Note>,
     /// Entries that only concern the old machine, such as aliases for root's Unix mailbox.
     pub skipped: Vec<Note>,
+    /// Text files that may differ from the tables that Postfix uses.
+    pub suspect_tables: Vec<Note>,
 }
 
 /// Permission to send from an address other than one's own.

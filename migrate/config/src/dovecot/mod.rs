@@ -53,7 +53,7 @@ const NOT_NEEDED: &str = "
     service*/process_limit service*/process_min_avail service*/service_count service*/vsz_limit
     service*/ssl userdb* namespace*/list namespace*/subscriptions dovecot_storage_version fts*
     acl_driver quota*/driver ssl_server_dh_file ssl_server_prefer_ciphers state_dir
-    service*/restart_request_count mail_inbox_path mailbox_list_layout *mail_driver
+    service*/restart_request_count mail_inbox_path mailbox_list_layout *mail_driver *acl_user
 ";
 
 /// Settings, each with the values that match Mailrook's built-in behaviour.
@@ -201,6 +201,10 @@ fn listeners(dir: &ConfigDir, settings: &mut Settings, plan: &mut Plan) {
         plan.note(&protocols, "for submission, see listen.submission");
     }
     let listen = settings.take("listen");
+    let lacks_tls = settings
+        .0
+        .iter()
+        .any(|one| one.name == "ssl" && one.value == "no");
     for (protocol, section, key, default_port) in LISTENERS {
         let port = settings.take(&format!("{section}/port"));
         let address = settings.take(&format!("{section}/address"));
@@ -208,7 +212,9 @@ fn listeners(dir: &ConfigDir, settings: &mut Settings, plan: &mut Plan) {
         let number = port.as_ref().map_or(default_port, |port| &port.value);
         let address = address.as_ref().or(listen.as_ref());
         let hosts: Vec<&str> = address.map_or(vec!["*", "::"], |hosts| hosts.items().collect());
-        let is_on = number != "0" && protocols.items().any(|one| one == protocol);
+        let is_disabled =
+            number == "0" || (lacks_tls && matches!(key, "listen.imaps" | "listen.pop3s"));
+        let is_on = !is_disabled && protocols.items().any(|one| one == protocol);
         let addresses = listen_hosts(&hosts).into_iter().filter(|_| is_on);
         let addresses: Vec<String> = addresses.map(|host| format!("{host}:{number}")).collect();
         plan.set(

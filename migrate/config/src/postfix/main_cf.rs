@@ -3,6 +3,7 @@
 use std::{collections::HashMap, path::Path};
 
 use crate::{
+    Note,
     config_dir::{ConfigDir, Setting, read_text},
     plan::Plan,
 };
@@ -172,6 +173,13 @@ impl<'a> MainCf<'a> {
             return Vec::new();
         }
         let mut entries = self.lines(list, path, plan);
+        if let Some(sign) = staleness(&self.dir.locate(path), kind, entries.is_empty()) {
+            plan.site.suspect_tables.push(Note {
+                location: list.location.clone(),
+                name: format!("{kind}:{path}"),
+                reason: format!("{sign}; compare it with `postmap -s` on the old server"),
+            });
+        }
         for entry in &mut entries {
             // The key of an aliases file ends with a colon, and need not be followed by a space.
             let mut is_quoted = false;
@@ -197,6 +205,24 @@ impl<'a> MainCf<'a> {
             Vec::new()
         })
     }
+}
+
+/// Returns a sign that a table's text file is not what Postfix uses.
+fn staleness(source: &Path, kind: &str, is_empty: bool) -> Option<&'static str> {
+    let modified = |path: &Path| path.metadata().and_then(|file| file.modified()).ok();
+    let edited = modified(source)?;
+    if is_empty {
+        return Some("the file has no entries");
+    }
+    let mut index = source.as_os_str().to_owned();
+    index.push(match kind {
+        "hash" | "btree" => ".db",
+        "dbm" | "sdbm" => ".pag",
+        "lmdb" => ".lmdb",
+        "cdb" => ".cdb",
+        _ => return None,
+    });
+    (edited > modified(Path::new(&index))?).then_some("the file is newer than its database")
 }
 
 /// Splits a list of tables, but not within braces, as in `inline:{ a=b, c=d }`.

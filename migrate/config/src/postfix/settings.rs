@@ -93,6 +93,11 @@ pub(super) fn translate(main: &mut MainCf<'_>, plan: &mut Plan) {
             };
             match values.iter().any(matches) {
                 true => plan.not_needed(&setting),
+                false if name == "recipient_delimiter" => {
+                    let reason = "only + starts a subaddress: add an alias for each address in use \
+                                  with another delimiter, then set + in your copy of main.cf";
+                    plan.note(&setting, reason);
+                }
                 false if name == "smtp_tls_security_level" => {
                     plan.note(&setting, "set tls in each [[outgoing.route]]");
                 }

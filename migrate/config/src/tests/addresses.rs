@@ -143,3 +143,28 @@ fn relayed_subdomains_get_a_note() {
     let exact = format!("{relay}parent_domain_matches_subdomains =\n");
     assert!(noted(&postfix(&exact, &[])).is_empty());
 }
+
+#[test]
+fn table_is_suspect_if_it_is_empty_or_newer_than_its_database() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name);
+    fs::write(path("main.cf"), format!("{VIRTUAL}alias_maps =\n")).unwrap();
+    for (text, is_stale, count) in [
+        ("a@a.test b\n", false, 0),
+        ("a@a.test b\n", true, 1),
+        ("", false, 1),
+        ("# comment\ra@a.test b\r", false, 1),
+    ] {
+        fs::write(path("virtual"), text).unwrap();
+        let built = match is_stale {
+            true => std::time::UNIX_EPOCH,
+            false => path("virtual").metadata().unwrap().modified().unwrap(),
+        };
+        let database = fs::File::create(path("virtual.db")).unwrap();
+        database.set_modified(built).unwrap();
+        let site = translate(Some(dir.path()), None).unwrap().site;
+        let mut suspects = names(&site.suspect_tables);
+        suspects.dedup();
+        assert_eq!(suspects.len(), count, "{text:?}");
+    }
+}

@@ -163,3 +163,11 @@ fn passwd_files_default_to_crypt_and_separate_quotas_get_a_note() {
         assert_eq!(noted(&translation).contains(&"userdb 1/driver"), has_note);
     }
 }
+
+#[test]
+fn ssl_no_disables_implicit_tls_and_acl_user_is_not_needed() {
+    let conf = "protocols = imap pop3\nssl = no\nplugin {\n acl_user = %u\n}\n";
+    let translation = translate_files(&[("dovecot.conf", conf)]);
+    assert_settings(&translation, "listen.imaps = []\nlisten.pop3s = []");
+    assert!(!noted(&translation).contains(&"plugin/acl_user"));
+}
