@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use mailrook_imap_client::MailboxStatus;
 use mailrook_migrate_mailbox::Folder;
-use mailrook_types::{MailboxName, UidSet};
+use mailrook_types::{MailboxName, SpecialUse, UidSet};
 
 use crate::{
     SyncError, SyncItem,
     checkpoint::{Link, Marks, Stage},
     error::Fault,
     mirror_folder::GmailIndex,
+    name_survey::added_folders,
     pass::Pass,
     plan::{Plan, PlannedFolder, folder_item, readable},
     retention::{RETAINED, is_retained},
@@ -99,11 +100,7 @@ impl Pass<'_> {
         depth: Depth,
         gmail: &mut GmailIndex,
     ) -> Result<(), SyncError> {
-        if plan.folders.iter().any(|folder| is_retained(&folder.name)) {
-            return Err(SyncError::Refused(format!(
-                "the folder name {RETAINED:?} is reserved; rename the folder on the old server"
-            )));
-        }
+        plan.check_reserved_name()?;
         let local = self.folders_by_name().await?;
         self.check_removal(plan, statuses, &local)?;
         if statuses
@@ -241,6 +238,7 @@ impl Pass<'_> {
     async fn remove_deleted_folders(&mut self, plan: &Plan) -> Result<(), SyncError> {
         let names: HashSet<_> = plan.folders.iter().map(|folder| &folder.name).collect();
         let mut folders = self.mail.folders().await?.folders;
+        let mut excluded_uses: Vec<SpecialUse> = Vec::new();
         for folder in folders
             .clone()
             .iter()
@@ -284,6 +282,19 @@ impl Pass<'_> {
             self.mail.delete_folder(folder).await?;
             self.report.removed += folder.messages;
             folders.retain(|other| other.id != folder.id);
+            if plan.skipped.contains(&source) {
+                excluded_uses.extend(folder.special_use);
+            }
+        }
+        // Restore the default folders that the excluded ones had replaced.
+        for special_use in excluded_uses {
+            let is_default = |name: &MailboxName| name.as_str() == &special_use.attribute()[1..];
+            let default = added_folders(plan).into_iter().find(is_default);
+            if let Some(name) = default {
+                self.mail
+                    .open_folder(&name, Some(special_use), None)
+                    .await?;
+            }
         }
         let ids: HashSet<_> = folders.iter().map(|folder| Some(folder.id)).collect();
         self.checkpoint
@@ -350,8 +361,9 @@ fn difference(
     }
     let (here, there) = (folder.messages, status.messages.map_or(0, u64::from));
     if is_stable && here + accepted != there && !planned.is_all_mail {
+        let noun = if there == 1 { "message" } else { "messages" };
         return Some(format!(
-            "the old server counts {there} messages, but the local folder has {here}"
+            "the old server counts {there} {noun}, but the local folder has {here}"
         ));
     }
     (is_stable && status.uid_next > Some(folder.uid_next))

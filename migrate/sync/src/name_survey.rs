@@ -33,7 +33,13 @@ pub(crate) async fn survey_names(
 ) -> Result<NameSurvey, SyncError> {
     let plan = Plan::read(remote, &mut SyncReport::default()).await?;
     let (mut survey, mut report) = (NameSurvey::default(), SyncReport::default());
+    if let Err(error) = plan.check_reserved_name() {
+        report.note(SyncItem::FolderList, error);
+    }
     compare_names(&plan, &mut report);
+    for (item, reason) in &plan.renamed {
+        report.note(item.clone(), reason);
+    }
     survey_shared(&plan, stores, &mut survey, &mut report).await?;
     match remote.scripts().await {
         Ok(None) => {}

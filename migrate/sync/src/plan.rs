@@ -16,6 +16,7 @@ use crate::{
     names::Naming,
     providers::{check_gmail_settings, folders_without_mail},
     remote::{Remote, imap},
+    retention::{RETAINED, is_retained},
 };
 
 /// Result of listing the folders on the old server.
@@ -27,6 +28,8 @@ pub(crate) struct Plan {
     pub forbids_inferiors: bool,
     /// Listed names that are not copied.
     pub skipped: HashSet<Vec<u8>>,
+    /// Notes about the folders whose names are invalid here.
+    pub renamed: Vec<(SyncItem, String)>,
     pub naming: Naming,
     namespaces: Namespaces,
     /// Gmail labels whose messages are in a folder other than All Mail.
@@ -58,6 +61,7 @@ impl Plan {
             is_gmail: client.is_gmail(),
             forbids_inferiors: false,
             skipped: HashSet::new(),
+            renamed: Vec::new(),
             naming,
             namespaces,
             labels: HashSet::new(),
@@ -102,6 +106,16 @@ impl Plan {
             check_gmail_settings(remote, &plan, report).await?;
         }
         Ok(plan)
+    }
+
+    /// Fails if a folder has the name under which removed mail is retained.
+    pub fn check_reserved_name(&self) -> Result<(), SyncError> {
+        if self.folders.iter().any(|folder| is_retained(&folder.name)) {
+            return Err(SyncError::Refused(format!(
+                "the folder name {RETAINED:?} is reserved; rename the folder on the old server"
+            )));
+        }
+        Ok(())
     }
 
     pub fn sources(&self) -> Vec<&[u8]> {
@@ -224,7 +238,8 @@ impl Plan {
         {
             if let Some(reason) = mapped.renamed {
                 let reason = format!("renamed to {:?}: {reason}", mapped.name.as_str());
-                report.note(folder_item(&entry.name), reason);
+                report.note(folder_item(&entry.name), &reason);
+                self.renamed.push((folder_item(&entry.name), reason));
             }
             if self.is_gmail {
                 // <https://developers.google.com/workspace/gmail/imap/imap-extensions>

@@ -17,7 +17,7 @@ use crate::{
     checkpoint::{Link, Renaming},
     error::Fault,
     pass::Pass,
-    plan::Plan,
+    plan::{Plan, folder_item},
     remote::{Access, imap},
     uid_ranges::below,
 };
@@ -149,11 +149,17 @@ impl Pass<'_> {
         while let Some(leaf) = leaves().find(|leaf| plan.is_below(&source, leaf)) {
             source[leaf.len()] = b'_';
         }
+        let is_excluded = plan.skipped.contains(&source);
         while self.checkpoint.position(&source).is_some()
             || plan.skipped.contains(&source)
             || leaves().any(|leaf| plan.is_below(leaf, &source))
         {
             source.push(b'_');
+        }
+        if is_excluded {
+            let reason =
+                "'_' was appended to the name, which a skipped folder has on the old server";
+            self.report.note(folder_item(&source), reason);
         }
         let exists = self.exists(&source).await?;
         match at {

@@ -22,6 +22,7 @@ pub(crate) async fn survey(remote: &mut Remote) -> Result<Survey, SyncError> {
     };
     let report = &mut survey.report;
     let plan = Plan::read(remote, report).await?;
+    plan.check_reserved_name()?;
     for planned in &plan.folders {
         match survey_folder(remote, &plan, planned, report).await {
             Ok(folder) => {

@@ -68,8 +68,9 @@ impl Pass<'_> {
                 {
                     return Ok(());
                 }
-                let reason =
-                    format!("{count} messages of INBOX have no match in POP3, and get new UIDLs");
+                let reason = format!(
+                    "POP3 has no match for {count} of the messages in INBOX, so their UIDLs change"
+                );
                 self.report.note(SyncItem::Uidls, reason);
             }
         }

@@ -56,3 +56,28 @@ async fn excluded_folder_is_skipped_with_its_subfolders() {
         1
     );
 }
+
+#[tokio::test]
+async fn excluding_the_copied_junk_folder_restores_the_default_one() {
+    let server = MockServer::microsoft365().await;
+    add(&server, &["Junk Email"], 1);
+    let mut rig = rig(&server).await;
+    complete(rig.worker().sync().await);
+    rig.options.exceptions.exclude("Junk Email").unwrap();
+    complete(rig.worker().sync().await);
+    complete(rig.worker().final_delta().await);
+    assert!(rig.folder("Junk").await.special_use.is_some());
+}
+
+#[tokio::test]
+async fn surveys_find_renamed_and_reserved_folders() {
+    let server = MockServer::microsoft365().await;
+    add(&server, &["Other Users"], 1);
+    add(&server, &["Removed during migration"], 2);
+    let mut rig = rig(&server).await;
+    let found = format!("{:?}", rig.worker().survey_names().await.unwrap());
+    for text in ["Other Users_", "rename the folder"] {
+        assert!(found.contains(text), "{found}");
+    }
+    assert!(rig.worker().survey().await.is_err());
+}
