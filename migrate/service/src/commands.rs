@@ -22,6 +22,7 @@ use crate::{
     engine::Source,
     record::{Findings, Migration, Phase, Request},
     service::{SETTING_CHANGES, SETTING_RATE},
+    switch::SEPARATED,
 };
 
 /// Number of accounts that a command handles concurrently.
@@ -227,8 +228,31 @@ impl MigrationService {
         let Some(record) = self.table.get(account.id).await? else {
             return Ok(None);
         };
-        let info = record.info(self.table.findings(&record).await?);
+        let mut info = record.info(self.table.findings(&record).await?);
+        for note in std::mem::take(&mut info.notes) {
+            info.notes
+                .extend(self.refresh_note(note, record.phase).await?);
+        }
         Ok(Some(MigrationInfo { user, ..info }))
+    }
+
+    /// Reduces a note about separated colleagues to those who are still separated, if any.
+    async fn refresh_note(&self, note: String, phase: Phase) -> Result<Option<String>, StoreError> {
+        let Some((item, names)) = note.split_once(SEPARATED) else {
+            return Ok(Some(note));
+        };
+        let mut left = Vec::new();
+        for name in names.split(", ") {
+            // A long list is truncated, so an unknown name may stand for further accounts.
+            let account = match Address::parse(name) {
+                Ok(user) => self.directory.account_by_address(&user).await?,
+                Err(_) => None,
+            };
+            if phase.lives_here() && account.is_none_or(|account| !account.home.is_here()) {
+                left.push(name);
+            }
+        }
+        Ok((!left.is_empty()).then(|| format!("{item}{SEPARATED}{}", left.join(", "))))
     }
 
     /// Starts a migration. If it is already running, replaces its password, adds the exceptions,
@@ -386,6 +410,15 @@ impl MigrationService {
                     // The phase stays. The job makes the findings expire with the record.
                     record.failed = 0;
                     Request::Finish { force }
+                }
+                MigrationAction::Cutover { .. }
+                    if record.has_ended()
+                        && !record.phase.lives_here()
+                        && account.home.is_here() =>
+                {
+                    return Err(Refusal::Skipped(
+                        "the account is already hosted in this cluster",
+                    ));
                 }
                 _ => self.request_for(&record, action)?,
             };

@@ -220,6 +220,9 @@ impl Job {
         }
         self.save(|record| {
             (record.request, record.password) = (None, None);
+            if phase == Phase::Cancelled {
+                record.error = None;
+            }
             record.progress.seconds_left = None;
         })
         .await?;

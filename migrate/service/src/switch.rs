@@ -36,6 +36,10 @@ pub(crate) const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(600);
 /// Number of interruptions after which a switch is aborted. Each attempt disconnects the user.
 pub(crate) const ATTEMPTS_MAX: u32 = 5;
 
+/// Start of the stored note that lists the colleagues who stay at a back end.
+pub(crate) const SEPARATED: &str =
+    "shared folders are missing or stale until these accounts are cut over too: ";
+
 impl Job {
     pub async fn cut_over(&mut self, period: Duration, force: bool) -> Result<(), JobError> {
         if let Some(why) = self.prepare(Step::Verify, force).await? {
@@ -148,10 +152,7 @@ impl Job {
             }
         }
         if !left.is_empty() {
-            let reason = format!(
-                "shared folders are missing or stale until these accounts are cut over too: {}",
-                left.join(", ")
-            );
+            let reason = format!("{SEPARATED}{}", left.join(", "));
             report.note(SyncItem::FolderList, reason);
         }
         Ok(())

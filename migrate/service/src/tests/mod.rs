@@ -467,6 +467,23 @@ async fn cutover_names_the_colleagues_who_stay_at_the_back_end() {
     }
     let notes = world.change(CUTOVER).await.notes.concat();
     assert!(notes.ends_with("cut over too: bob@example.org"), "{notes}");
+    assert!(world.change(ROLLBACK).await.notes.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn cancelled_account_that_is_served_here_has_no_error_and_is_skipped() {
+    let (world, _node) = following().await;
+    world.log_out();
+    world.mail.lock().trouble = Some((Step::Sync, Trouble::WrongPassword));
+    world.start().await;
+    assert!(world.settled().await.error.is_some());
+    assert_eq!(world.change(MigrationAction::Cancel).await.error, None);
+    assert!(!world.request(CUTOVER).await.skipped);
+    let account = world.cluster.account_by_id(world.account).await;
+    let epoch = account.unwrap().unwrap().home_epoch;
+    let set = meta_command::set_home(world.account, epoch, AccountHome::Here);
+    world.cluster.write(set).await.unwrap().unwrap();
+    assert!(world.request(CUTOVER).await.skipped);
 }
 
 #[tokio::test(start_paused = true)]
