@@ -176,7 +176,7 @@ fn assign(
     let said = match (&users, &backend) {
         (Users::Account(address), Some(name)) => format!("{address} is hosted on back end {name}."),
         (Users::Account(address), None) => {
-            format!("{address} is hosted in this cluster. No mail was copied from a back end.")
+            format!("{address} is hosted in this cluster, with only the mail that is already here.")
         }
         (Users::Domain(domain), Some(name)) => {
             format!("Users of {domain} without an account are routed to back end {name}.")

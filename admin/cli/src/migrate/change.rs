@@ -3,7 +3,7 @@
 use clap::Args;
 use mailrook_admin_api::{AdminRequest, MIGRATION_BATCH_MAX, MigrationAction};
 
-use super::{report::Report, selection::Selection, wait};
+use super::{report::Report, selection::Selection, sharing, wait};
 use crate::{CliError, Context};
 
 /// Arguments of the commands that change running migrations.
@@ -29,7 +29,10 @@ pub(super) fn run(
     selection.require()?;
     let report = context.ask_all(|client| async move {
         let mut report = Report::new(Some(action), selection, dry_run);
-        let users = selection.addresses(&client).await?;
+        let mut users = selection.addresses(&client).await?;
+        if users.len() > 1 && matches!(action, MigrationAction::Cutover { force: false, .. }) {
+            report.add(sharing::hold_back(&client, &mut users, action).await?);
+        }
         for users in batches(&users) {
             let request = AdminRequest::migration_change(users.to_vec(), action, dry_run);
             report.add(client.send(request).await?);

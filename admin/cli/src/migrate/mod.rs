@@ -8,6 +8,7 @@ mod list_file;
 mod notes;
 mod report;
 mod selection;
+mod sharing;
 mod start;
 mod status;
 mod wait;

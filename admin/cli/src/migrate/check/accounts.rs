@@ -1,11 +1,11 @@
 //! Combines the checks of single accounts into findings about the site.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use mailrook_admin_api::MigrationCheck;
-use mailrook_types::Address;
 
 use super::findings::{Findings, Topic};
+use crate::migrate::sharing::groups;
 
 pub(super) fn summarize(checks: &[MigrationCheck], findings: &mut Findings) {
     if checks.is_empty() {
@@ -40,25 +40,4 @@ pub(super) fn summarize(checks: &[MigrationCheck], findings: &mut Findings) {
             );
         }
     }
-}
-
-/// Returns the sets of accounts that shared folders connect, directly or through other accounts.
-fn groups(checks: &[MigrationCheck]) -> Vec<BTreeSet<&Address>> {
-    let mut links: BTreeMap<&Address, Vec<&Address>> = BTreeMap::new();
-    for check in checks {
-        for colleague in check.colleagues.iter().filter(|it| **it != check.user) {
-            links.entry(&check.user).or_default().push(colleague);
-            links.entry(colleague).or_default().push(&check.user);
-        }
-    }
-    let mut groups = Vec::new();
-    while let Some((first, mut pending)) = links.pop_first() {
-        let mut group = BTreeSet::from([first]);
-        while let Some(user) = pending.pop() {
-            group.insert(user);
-            pending.extend(links.remove(user).unwrap_or_default());
-        }
-        groups.push(group);
-    }
-    groups
 }

@@ -37,6 +37,9 @@ pub(super) fn compare(old: &Site, here: &Directory, findings: &mut Findings) {
             format!("forwarding is skipped: {problem}"),
         );
     }
+    for note in &old.suspect_tables {
+        findings.add(Topic::NotChecked, &note.name, &note.reason);
+    }
     report_untranslated(old, here, findings);
     compare_senders(old, here, findings);
 }
@@ -93,10 +96,14 @@ fn compare_recipients(address: &Address, old: &Site, here: &Directory, findings:
         );
         return;
     }
-    if is_mailbox && here.accounts.contains(address) && !here.at_backends.contains(address) {
-        let text = "hosted here, so the old mailbox gets no mail; unless it has been cut over, run \
+    if is_mailbox
+        && here.accounts.contains(address)
+        && !here.at_backends.contains(address)
+        && !here.cut_over.contains(address)
+    {
+        let text = "hosted here, with no record of a cutover; to copy the old mailbox, run \
                     `mailrook backend assign`";
-        findings.add(Topic::Recipients, address, text);
+        findings.add(Topic::Mailboxes, address, text);
     }
     // An alias whose targets have all left bounces on the old server too. Without a list of the old
     // mailboxes, nobody is known to have left.

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mailrook_admin_api::{AdminClient, AdminRequest, DelegationRequest};
+use mailrook_admin_api::{AdminClient, AdminRequest, DelegationRequest, MigrationState};
 use mailrook_migrate_config::Site;
 use mailrook_types::{Address, Domain};
 
-use crate::CliError;
+use crate::{CliError, migrate::status};
 
 /// Treatment of a domain's addresses that are neither account nor alias.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +23,8 @@ pub(super) struct Directory {
     pub domains: BTreeMap<Domain, Fallback>,
     pub accounts: BTreeSet<Address>,
     pub at_backends: BTreeSet<Address>,
+    /// Old mailboxes that a listed migration has cut over.
+    pub cut_over: BTreeSet<Address>,
     pub aliases: BTreeMap<Address, Vec<Address>>,
     /// Targets of each account that forwards, with the account itself if it keeps a copy.
     pub forwarding: BTreeMap<Address, Vec<Address>>,
@@ -67,6 +69,15 @@ impl Directory {
                 here.fetch_forwarding(client, &user).await?;
             }
             here.accounts.insert(user);
+        }
+        let hosted = Vec::from_iter(old.mailboxes.difference(&here.at_backends).cloned());
+        for info in status::fetch(client, &hosted).await? {
+            if matches!(
+                info.state,
+                MigrationState::CutOver | MigrationState::Finished
+            ) {
+                here.cut_over.insert(info.user);
+            }
         }
         Ok(here)
     }

@@ -19,6 +19,7 @@ const NAMES_MAX: usize = 8;
 pub(super) enum Topic {
     Bounces,
     Errors,
+    Mailboxes,
     Recipients,
     Senders,
     Folders,
@@ -31,6 +32,7 @@ impl Topic {
         match self {
             Topic::Bounces => "Mail would bounce",
             Topic::Errors => "Accounts that could not be checked",
+            Topic::Mailboxes => "Mail would stay on the old server",
             Topic::Recipients => "Aliases and forwarding",
             Topic::Senders => "Send-as rights",
             Topic::Folders => "Folders and scripts",

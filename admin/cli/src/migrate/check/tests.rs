@@ -59,6 +59,7 @@ fn sites() -> (Site, Directory) {
         domains: domains.into(),
         accounts: users.clone().into(),
         at_backends: users.into(),
+        cut_over: [].into(),
         aliases: aliases.into(),
         forwarding: forwarding.into(),
         forwarding_problems: Vec::new(),
@@ -160,4 +161,15 @@ fn check_groups_colleagues_and_prints_a_repeated_finding_once() {
     checks[0].error = Some("login refused".to_owned());
     accounts::summarize(&checks, &mut findings);
     assert!(findings.result().is_err());
+}
+
+#[test]
+fn check_names_unassigned_mailboxes_and_suspect_tables() {
+    expect(true, "old server:\n  eve@a.test: hosted here", |_, here| {
+        here.at_backends.clear();
+        here.cut_over.extend(["ann", "bob"].map(user));
+    });
+    expect(true, "Not checked:\n  virtual:", |old, _| {
+        old.suspect_tables.push(pipe("virtual"));
+    });
 }
