@@ -69,6 +69,7 @@ pub(crate) struct Link {
     /// Local name that `source` stands for; `None` while `source` is a temporary name.
     pub name: Option<MailboxName>,
     /// Status on the old server before the last pass, if that pass copied everything.
+    /// After the cutover, its message count is the baseline of the removal guard.
     pub marks: Option<Marks>,
     /// Local HIGHESTMODSEQ after the last pass.
     pub local_modseq: ModSeq,

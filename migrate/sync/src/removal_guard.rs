@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use mailrook_imap_client::MailboxStatus;
 use mailrook_migrate_mailbox::Folder;
-use mailrook_types::{MailboxName, SpecialUse};
+use mailrook_types::{MailboxName, SpecialUse, UidValidity};
 
-use crate::{SyncError, pass::Pass, plan::Plan};
+use crate::{SyncError, checkpoint::Link, pass::Pass, plan::Plan};
 
 /// Smallest loss that stops a pass. Users of small accounts delete fewer messages every day.
 const LOST_MESSAGES_MIN: u64 = 20;
@@ -42,11 +42,7 @@ impl Pass<'_> {
             let copied = folder.map_or(0, |folder| folder.messages);
             let listed = status.messages.map_or(copied, u64::from);
             there += listed;
-            // Emptying these folders is routine.
-            if matches!(
-                planned.special_use,
-                Some(SpecialUse::Trash | SpecialUse::Junk)
-            ) {
+            if is_routinely_emptied(planned.special_use) {
                 counts.insert(&planned.name, copied.min(listed));
             }
             if planned.name.is_inbox()
@@ -66,15 +62,84 @@ impl Pass<'_> {
             .is_some_and(|inbox| inbox.messages > 0 || lost > 0 && was_copied(inbox))
         {
             "has a new INBOX, and"
-        } else if lost >= LOST_MESSAGES_MIN && 100 * lost > LOST_PERCENT_MAX * here {
+        } else if is_large_loss(lost, here) {
             "has only"
         } else {
             return Ok(());
         };
-        Err(SyncError::Refused(format!(
-            "sync stopped: the old server {sign} {there} messages instead of {here}; check its mail \
-             storage, and if nothing is wrong, run `mailrook migrate start --accept removal` for this \
-             account"
+        Err(stopped(&format!(
+            "{sign} {there} messages instead of {here}"
         )))
     }
+
+    /// Refuses a pass after the cutover if the old server has a new INBOX, or has lost much mail since.
+    /// Stragglers may be on a disk that is not mounted, and a rollback would write to the wrong one.
+    pub fn check_storage(
+        &mut self,
+        plan: &Plan,
+        statuses: &[Option<MailboxStatus>],
+    ) -> Result<(), SyncError> {
+        let listed: BTreeMap<_, _> = (plan.folders.iter().zip(statuses))
+            .map(|(planned, status)| {
+                (
+                    &planned.source,
+                    (planned.special_use, status.unwrap_or_default()),
+                )
+            })
+            .collect();
+        let (mut before, mut there) = (0_u64, 0_u64);
+        for at in 0..self.checkpoint.links.len() {
+            let link = &self.checkpoint.links[at];
+            let found = listed.get(&link.source).copied();
+            if let Some(validity) = found.and_then(|(_, status)| status.uid_validity) {
+                self.check_inbox(link, validity)?;
+            }
+            if plan.skipped.contains(&link.source)
+                || found.is_some_and(|(role, _)| is_routinely_emptied(role))
+            {
+                continue;
+            }
+            if let Some(marks) = &mut self.checkpoint.links[at].marks {
+                let messages =
+                    found.map_or(0, |(_, status)| status.messages.unwrap_or(marks.messages));
+                if self.remote.exceptions.accepts_removal {
+                    marks.messages = messages;
+                }
+                before += u64::from(marks.messages);
+                there += u64::from(messages);
+            }
+        }
+        match is_large_loss(before.saturating_sub(there), before) {
+            true => Err(stopped(&format!(
+                "has only {there} messages instead of {before}"
+            ))),
+            false => Ok(()),
+        }
+    }
+
+    /// Refuses a new UIDVALIDITY for an INBOX that has been read before.
+    pub fn check_inbox(&self, link: &Link, validity: UidValidity) -> Result<(), SyncError> {
+        let was_read = link.marks.is_some() || !link.accounted.is_empty();
+        let is_replaced =
+            was_read && link.validity != validity && link.source.eq_ignore_ascii_case(b"INBOX");
+        match is_replaced && !self.remote.exceptions.accepts_removal {
+            true => Err(stopped("has a new INBOX")),
+            false => Ok(()),
+        }
+    }
+}
+
+pub(crate) fn is_routinely_emptied(special_use: Option<SpecialUse>) -> bool {
+    matches!(special_use, Some(SpecialUse::Trash | SpecialUse::Junk))
+}
+
+pub(crate) fn is_large_loss(lost: u64, total: u64) -> bool {
+    lost >= LOST_MESSAGES_MIN && 100 * lost > LOST_PERCENT_MAX * total
+}
+
+fn stopped(sign: &str) -> SyncError {
+    SyncError::Refused(format!(
+        "sync stopped: the old server {sign}; check its mail storage, and if nothing is wrong, run \
+         `mailrook migrate start --accept removal` for this account"
+    ))
 }

@@ -48,6 +48,15 @@ impl Pass<'_> {
         // A message that cannot be fetched is on the old server anyway.
         let plan = self.fetch_stragglers().await?;
         self.report = SyncReport::default();
+        // A resumed rollback must not take its own expunges for a loss.
+        for marks in self
+            .checkpoint
+            .links
+            .iter_mut()
+            .filter_map(|link| link.marks.as_mut())
+        {
+            marks.messages = 0;
+        }
         self.return_folders(&plan).await?;
 
         let folders = self.mail.folders().await?.folders;

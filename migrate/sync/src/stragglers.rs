@@ -34,6 +34,7 @@ impl Pass<'_> {
         // The notes about the folders were made before the cutover.
         self.report.notes.clear();
         let statuses = self.remote.statuses(&plan.sources()).await?;
+        self.check_storage(&plan, &statuses)?;
         for (planned, status) in plan.folders.iter().zip(statuses) {
             let link = self
                 .checkpoint
@@ -101,6 +102,8 @@ impl Pass<'_> {
         at: usize,
         listing: &Listing,
     ) -> Result<(), Fault> {
+        // The disk may also fail in the middle of a pass.
+        self.check_inbox(&self.checkpoint.links[at], listing.validity)?;
         let link = &mut self.checkpoint.links[at];
         if link.validity != listing.validity {
             link.renumber(listing.validity);

@@ -156,3 +156,32 @@ async fn deleted_script_is_retained_but_a_renamed_one_is_not() {
     purge_retained(&rig.stores, rig.account).await.unwrap();
     assert_eq!(rig.retained().await, Snapshot::new());
 }
+
+#[tokio::test]
+async fn lost_storage_after_the_cutover_stops_stragglers_and_rollback() {
+    for (folder, messages) in [("INBOX", 1), ("Work", 20)] {
+        let server = MockServer::microsoft365().await;
+        for n in 0..messages {
+            add(&server, &[folder], n);
+        }
+        let mut rig = rig(&server).await;
+        complete(rig.worker().final_delta().await);
+        server.account(USER, |account| account.delete_folder(folder));
+        add(&server, &["INBOX"], 50);
+        let before = (rig.here().await, rig.there().await);
+        let mut worker = rig.worker();
+        for result in [worker.fetch_stragglers().await, worker.sync_back().await] {
+            assert!(result.unwrap_err().to_string().contains("sync stopped"));
+        }
+        assert_eq!((rig.here().await, rig.there().await), before);
+
+        rig.options.exceptions.accepts_removal = true;
+        complete(rig.worker().fetch_stragglers().await);
+        rig.options.exceptions.accepts_removal = false;
+        complete(rig.worker().sync_back().await);
+        assert_eq!(
+            bodies(&rig.there().await),
+            &bodies(&before.0) | &bodies(&before.1)
+        );
+    }
+}
