@@ -20,6 +20,7 @@ use tokio::time::timeout;
 use crate::{
     MigrationService,
     engine::Source,
+    purge::PurgePlan,
     record::{Findings, Migration, Phase, Request},
     service::{SETTING_CHANGES, SETTING_RATE},
     switch::SEPARATED,
@@ -123,7 +124,7 @@ impl MigrationService {
                 let is_batch = users.len() > 1;
                 let change = |user: Address| async move {
                     let result = self.change(&user, action, dry_run, is_batch).await;
-                    outcome(user, result.map(|()| None))
+                    outcome(user, result)
                 };
                 let outcomes = stream::iter(users).map(change).buffered(CONCURRENCY);
                 (outcomes.collect::<Vec<_>>().await, dry_run)
@@ -383,7 +384,7 @@ impl MigrationService {
         action: MigrationAction,
         dry_run: bool,
         is_batch: bool,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Option<MigrationPreview>, Refusal> {
         let account = self.account(user).await?;
         let change = |record: Option<Migration>| {
             let mut record = match record {
@@ -425,9 +426,18 @@ impl MigrationService {
             record.submit(request);
             Ok(record)
         };
-        match dry_run {
-            true => change(self.table.get(account.id).await?).map(drop),
-            false => self.table.update(account.id, change).await.map(drop),
+        if !dry_run {
+            return self.table.update(account.id, change).await.map(|_| None);
+        }
+        let record = change(self.table.get(account.id).await?)?;
+        let (MigrationAction::Finish { force }, Phase::CutOver { .. }) = (action, record.phase)
+        else {
+            return Ok(None);
+        };
+        let purge = PurgePlan::read(self, &record).await?;
+        match purge.objection().filter(|_| !force) {
+            Some(why) => refused(why),
+            None => Ok(purge.preview()),
         }
     }
 

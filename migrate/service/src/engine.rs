@@ -7,8 +7,8 @@ use mailrook_bayes::JunkClassifier;
 use mailrook_imap_client::{ClientError, ImapClient, Login, Pop3Client, SieveClient};
 use mailrook_imap_server::ProxiedProtocol;
 use mailrook_migrate_sync::{
-    AccountSync, Connecting, Exceptions, NameSurvey, OldServer, OldServerEndpoints, Survey,
-    SyncError, SyncOptions, SyncReport, SyncStores,
+    AccountSync, Connecting, Exceptions, NameSurvey, OldServer, OldServerEndpoints, RetainedMail,
+    Survey, SyncError, SyncOptions, SyncReport, SyncStores,
 };
 use mailrook_store_api::{
     AccountDirectory, StoreFuture,
@@ -106,6 +106,9 @@ pub(crate) trait Engine: Send + Sync + 'static {
 
     /// Deletes the mail that was retained because it disappeared from the back end.
     fn purge_retained(&self, account: AccountId) -> BoxFuture<'_, Result<(), SyncError>>;
+
+    /// Counts the retained mail. Does not need the back end.
+    fn count_retained(&self, account: AccountId) -> BoxFuture<'_, Result<RetainedMail, SyncError>>;
 
     /// Trains the spam filter on the copied mail. Returns the number of messages trained.
     fn train_filter(&self, account: AccountId) -> StoreFuture<'_, usize>;
@@ -220,6 +223,10 @@ impl Engine for SyncEngine {
 
     fn purge_retained(&self, account: AccountId) -> BoxFuture<'_, Result<(), SyncError>> {
         mailrook_migrate_sync::purge_retained(&self.stores, account).boxed()
+    }
+
+    fn count_retained(&self, account: AccountId) -> BoxFuture<'_, Result<RetainedMail, SyncError>> {
+        RetainedMail::count(&self.stores, account).boxed()
     }
 
     fn train_filter(&self, account: AccountId) -> StoreFuture<'_, usize> {

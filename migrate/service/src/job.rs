@@ -24,6 +24,7 @@ use tracing::{info, warn};
 use crate::{
     MigrationService,
     engine::{AccountEngine, Source, Step},
+    purge::PurgePlan,
     record::{Counts, Findings, Migration, Phase, Request, not_copied},
 };
 
@@ -182,6 +183,10 @@ impl Job {
             if now >= until.saturating_add(Timestamp::unconfirmed_jump()));
         let outcome = self.pass(step).await?;
         if is_over && objection(&outcome, false).is_none() {
+            let purge = PurgePlan::read(&self.service, &self.record).await?;
+            if let Some(why) = purge.objection() {
+                return self.complete(Some(why)).await;
+            }
             self.save(|record| record.submit(Request::Finish { force: false }))
                 .await?;
             return self.end(Phase::Finished).await;
@@ -195,7 +200,13 @@ impl Job {
     async fn finish(&mut self, force: bool) -> Result<(), JobError> {
         let outcome = self.pass(Step::Stragglers).await?;
         match objection(&outcome, false).filter(|_| !force) {
-            None => self.end(Phase::Finished).await,
+            None => {
+                let purge = PurgePlan::read(&self.service, &self.record).await?;
+                match purge.objection().filter(|_| !force) {
+                    None => self.end(Phase::Finished).await,
+                    why => self.complete(why).await,
+                }
+            }
             Some(why) => {
                 let why = format!("not finished, because mail may be left at the back end: {why}");
                 self.complete(Some(why)).await
@@ -208,10 +219,10 @@ impl Job {
         if self.record.phase != phase {
             self.save(|record| record.phase = phase).await?;
         }
-        let (service, record) = (&self.service, &self.record);
         if phase == Phase::Finished {
-            service.engine.purge_retained(record.account).await?;
+            self.purge().await?;
         }
+        let (service, record) = (&self.service, &self.record);
         service.engine.forget(record.account).await?;
         service.table.clear_exceptions(record.account).await?;
         if record.has_findings {
@@ -388,8 +399,13 @@ impl Job {
         };
         if report.exceptions.accepts_removal {
             // The consent covers one pass, so that the next loss is noticed too.
-            let spend = |mut exceptions: Exceptions| {
-                exceptions.accepts_removal = false;
+            let retained = self
+                .service
+                .engine
+                .count_retained(self.record.account)
+                .await?;
+            let spend = move |mut exceptions: Exceptions| {
+                exceptions.limit_removal(retained.lost);
                 Ok::<_, StoreError>(exceptions)
             };
             self.service
@@ -399,6 +415,10 @@ impl Job {
         }
         self.service.metrics.add_report(report);
         counts.bytes += report.copied_bytes;
+        if step.is_mirroring() && report.folders > 0 {
+            // The progress cannot tell an emptied account from one that has not been counted yet.
+            counts.messages = counts.messages.min(report.messages);
+        }
         if report.is_complete() && step.is_mirroring() {
             // The total includes messages that were expunged before they were copied.
             counts.messages_total = counts.messages;

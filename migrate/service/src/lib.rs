@@ -14,6 +14,7 @@ mod engine;
 mod job;
 mod lease;
 mod metrics;
+mod purge;
 mod record;
 mod scheduler;
 mod service;

@@ -9,6 +9,9 @@ use crate::SyncItem;
 /// Maximum size of an account's exceptions, which must fit into one table row.
 const BYTES_MAX: usize = 64 << 10;
 
+/// Prefix of the accepted item that holds a number of lost messages.
+const LOSS: &str = "loss of ";
+
 /// Exceptions for one account. Callers may persist them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exceptions {
@@ -65,6 +68,21 @@ impl Exceptions {
         self.require_room(item)?;
         self.accepted.insert(item_key(item));
         Ok(())
+    }
+
+    /// Narrows the consent to any removal to the `lost` messages that have been retained so far.
+    pub fn limit_removal(&mut self, lost: u64) {
+        self.accepts_removal = false;
+        self.accepted.retain(|item| !item.starts_with(LOSS));
+        self.accepted.insert(format!("{LOSS}{lost}"));
+    }
+
+    pub(crate) fn accepted_loss(&self) -> u64 {
+        let count = self
+            .accepted
+            .iter()
+            .find_map(|item| item.strip_prefix(LOSS));
+        count.and_then(|count| count.parse().ok()).unwrap_or(0)
     }
 
     pub(crate) fn is_accepted(&self, item: &SyncItem) -> bool {

@@ -56,4 +56,4 @@ pub use name_survey::NameSurvey;
 pub use progress::{Progress, ProgressHandle};
 pub use remote::{Connecting, OldServer, OldServerEndpoints};
 pub use report::{FINDINGS_MAX, Finding, Survey, SurveyedFolder, SyncItem, SyncReport};
-pub use retention::purge_retained;
+pub use retention::{RETAINED, RetainedMail, purge_retained};

@@ -12,14 +12,69 @@ use mailrook_migrate_mailbox::{
 use mailrook_sieve_store::ScriptRef;
 use mailrook_types::{AccountId, Flags, MailboxId, MailboxName, Timestamp, Uid, UidSet};
 
-use crate::{SyncError, SyncItem, SyncStores, error::Fault, exceptions::is_within, pass::Pass};
+use crate::{
+    Exceptions, SyncError, SyncItem, SyncStores,
+    error::Fault,
+    exceptions::is_within,
+    pass::Pass,
+    removal_guard::{is_large_loss, is_routinely_emptied},
+};
 
 /// Top-level folder of the retained mail.
-pub(crate) const RETAINED: &str = "Removed during migration";
+pub const RETAINED: &str = "Removed during migration";
 
 /// True for [`RETAINED`] and its subfolders.
 pub(crate) fn is_retained(name: &MailboxName) -> bool {
     is_within(name.as_str(), RETAINED, Some(b'/'))
+}
+
+/// Amount of retained mail in an account.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RetainedMail {
+    /// Folders with retained messages.
+    pub folders: u64,
+    /// Size of these folders.
+    pub bytes: u64,
+    /// Messages that [`purge_retained`] would delete.
+    pub messages: u64,
+    /// Those of the messages that came from neither Trash nor Junk.
+    pub lost: u64,
+}
+
+impl RetainedMail {
+    /// Counts the mail that all passes together have retained.
+    pub async fn count(stores: &SyncStores, account: AccountId) -> Result<RetainedMail, SyncError> {
+        let mail = AccountMail::open(stores.for_mail(), account);
+        let folders = mail.folders().await?.folders;
+        let routine: Vec<String> = folders
+            .iter()
+            .filter(|folder| is_routinely_emptied(folder.special_use))
+            .map(|folder| format!("{RETAINED}/{}", folder.name))
+            .collect();
+        let mut retained = RetainedMail::default();
+        for folder in &folders {
+            if !is_retained(&folder.name) {
+                continue;
+            }
+            let messages = retained_uids(&mail, folder).await?.len();
+            if messages > 0 {
+                retained.folders += 1;
+                retained.bytes += folder.size_bytes;
+                retained.messages += messages;
+            }
+            if !routine.contains(&folder.name.to_string()) {
+                retained.lost += messages;
+            }
+        }
+        Ok(retained)
+    }
+
+    /// True if too much is lost to purge it unasked. The old server had `remaining` messages at the
+    /// cutover. Losing most of an account counts however small it is.
+    pub fn needs_consent(&self, remaining: u64, exceptions: &Exceptions) -> bool {
+        let lost = self.lost.saturating_sub(exceptions.accepted_loss());
+        lost > remaining || is_large_loss(lost, lost + remaining)
+    }
 }
 
 /// Deletes the mail that the passes of a finished migration have retained. Idempotent.

@@ -124,7 +124,11 @@ impl Report {
             Some(MigrationAction::Cancel) => "cancelled",
             Some(MigrationAction::Finish { .. }) => "finished",
         };
-        let line = |outcome: &MigrationOutcome| format!("{}: would be {verb}\n", outcome.user);
+        let line = |outcome: &MigrationOutcome| {
+            let mut parts = vec![format!("{}: would be {verb}", outcome.user)];
+            parts.extend(outcome.preview.iter().flat_map(|it| it.notes.clone()));
+            parts.join("; ") + "\n"
+        };
         accepted.map(line).collect()
     }
 }

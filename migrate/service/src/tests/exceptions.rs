@@ -1,12 +1,12 @@
 //! Storage and lifetime of `--exclude`, `--accept` and `--no-training`.
 
 use mailrook_admin_api::{
-    AdminRequest, MigrationAccount, MigrationExceptions, MigrationState, Secret,
+    AdminRequest, MigrationAccount, MigrationAction, MigrationExceptions, MigrationState, Secret,
 };
 use mailrook_migrate_sync::Exceptions;
 
 use super::{
-    CUTOVER, FINISH, following,
+    CUTOVER, FINISH, PERIOD, following,
     world::{PASSWORD, Trouble, World},
 };
 use crate::{engine::Step, table::EXCEPTIONS_ROWS};
@@ -96,4 +96,37 @@ fn stored_exceptions_keep_their_format() {
         EXCEPTIONS_ROWS.encode(&exceptions),
         b"\x00\x01\x01A\x01\x08folder B\x01\x00"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_loss_is_purged_only_with_consent() {
+    let forced = MigrationAction::Finish { force: true };
+    for (accepted, planned, done) in [(6, "delete 6", "deleted 6"), (2, "keep 6", "kept 6")] {
+        let (world, _node) = following().await;
+        world.mail.lock().retained.lost = accepted;
+        assert_eq!(accept(&world, "removal", false).await, None);
+        world.mail.lock().retained.lost = 6;
+        world.mail.lock().retained.messages = 6;
+        world.change(CUTOVER).await;
+        world.log_out();
+        if accepted < 6 {
+            assert!(
+                world
+                    .change(FINISH)
+                    .await
+                    .aborted
+                    .unwrap()
+                    .contains("6 messages")
+            );
+            tokio::time::sleep(PERIOD * 2).await;
+            assert_eq!(world.info().await.state, MigrationState::CutOver);
+        }
+        let dry_run = AdminRequest::migration_change(vec![world.user.clone()], forced, true);
+        let preview = world.ask(dry_run.request).await.preview.unwrap();
+        assert!(preview.notes[0].contains(planned));
+        let info = world.change(forced).await;
+        assert_eq!(info.state, MigrationState::Finished);
+        assert!(info.notes.concat().contains(done));
+        assert_eq!(world.mail.lock().is_purged, accepted == 6);
+    }
 }

@@ -10,7 +10,7 @@ use mailrook_admin_api::{
 };
 use mailrook_admin_server::MigrationHost;
 use mailrook_migrate_sync::{
-    Exceptions, NameSurvey, Survey, SyncError, SyncItem, SyncOptions, SyncReport,
+    Exceptions, NameSurvey, RetainedMail, Survey, SyncError, SyncItem, SyncOptions, SyncReport,
 };
 use mailrook_net::ShutdownSignal;
 use mailrook_store_api::{
@@ -54,6 +54,7 @@ pub struct Mail {
     pub is_exclusive: bool,
     pub has_checkpoint: bool,
     pub is_purged: bool,
+    pub retained: RetainedMail,
     pub trainings: u32,
     /// Writes of the user to a fenced shard.
     pub refused_writes: u32,
@@ -494,9 +495,15 @@ impl Engine for Node {
     fn purge_retained(&self, _: AccountId) -> BoxFuture<'_, Result<(), SyncError>> {
         self.write(async {
             self.mail.lock().is_purged = true;
+            self.mail.lock().retained = RetainedMail::default();
             Ok(())
         })
         .boxed()
+    }
+
+    fn count_retained(&self, _: AccountId) -> BoxFuture<'_, Result<RetainedMail, SyncError>> {
+        let retained = self.mail.lock().retained;
+        async move { Ok(retained) }.boxed()
     }
 
     fn train_filter(&self, _: AccountId) -> StoreFuture<'_, usize> {

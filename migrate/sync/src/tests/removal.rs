@@ -11,7 +11,7 @@ use super::{
     providers::{add, assert_holds, rig},
     rig::{Rig, Snapshot, USER, complete},
 };
-use crate::{OldServer, purge_retained};
+use crate::{OldServer, RetainedMail, purge_retained};
 
 const RETAINED_INBOX: &str = "Removed during migration/INBOX";
 
@@ -182,6 +182,29 @@ async fn lost_storage_after_the_cutover_stops_stragglers_and_rollback() {
         assert_eq!(
             bodies(&rig.there().await),
             &bodies(&before.0) | &bodies(&before.1)
+        );
+    }
+}
+
+#[tokio::test]
+async fn small_losses_add_up_except_in_the_trash() {
+    let server = MockServer::microsoft365().await;
+    let mut ids: Vec<_> = (0..25).map(|n| add(&server, &["INBOX"], n)).collect();
+    ids.push(add(&server, &["\\Trash"], 25));
+    let mut rig = rig(&server).await;
+    let mut worker = rig.worker();
+    complete(worker.sync().await);
+    for (ids, is_large) in ids.chunks(10).zip([false, true, true]) {
+        for id in ids {
+            server.account(USER, |account| account.remove(*id));
+        }
+        let remaining = complete(worker.sync().await).messages;
+        let retained = RetainedMail::count(&rig.stores, rig.account).await.unwrap();
+        assert_eq!(retained.messages + remaining, 26);
+        assert_eq!(retained.lost, retained.messages.min(25));
+        assert_eq!(
+            retained.needs_consent(remaining, &rig.options.exceptions),
+            is_large
         );
     }
 }
