@@ -7,7 +7,7 @@
 
 use std::{cmp::Reverse, collections::HashSet};
 
-use mailrook_imap_client::MailboxStatus;
+use mailrook_imap_client::{ClientError, MailboxStatus};
 use mailrook_migrate_mailbox::Folder;
 use mailrook_store_api::namespaces::PUBLIC_FOLDERS;
 use mailrook_types::{MailboxName, SpecialUse};
@@ -16,6 +16,7 @@ use crate::{
     SyncError, SyncItem,
     checkpoint::{Link, Renaming},
     error::Fault,
+    exceptions::is_within,
     pass::Pass,
     plan::{Plan, folder_item},
     remote::{Access, imap},
@@ -50,6 +51,7 @@ impl Pass<'_> {
             let name =
                 MailboxName::parse(&name).expect("letters, digits and hyphens are a valid name");
             let result = self.rename(at, plan.source_name(&name), None).await;
+            let result = result.map_err(|fault| explain_refusal(fault, &name));
             if self.settle(self.item(at), result)?.is_none() {
                 stuck.push(source);
             }
@@ -59,6 +61,7 @@ impl Pass<'_> {
                 continue;
             }
             let result = self.put_in_place(plan, folder, &folders, &stuck).await;
+            let result = result.map_err(|fault| explain_refusal(fault, &folder.name));
             self.settle(SyncItem::Folder(folder.name.to_string()), result)?;
         }
         self.save().await
@@ -240,6 +243,18 @@ impl Pass<'_> {
         self.report.removed += listing.uids.len();
         self.checkpoint.links.remove(at);
         Ok(())
+    }
+}
+
+/// Names the right that CREATE and RENAME of a public folder need (RFC 4314 §4).
+fn explain_refusal(fault: Fault, name: &MailboxName) -> Fault {
+    let is_public = is_within(name.as_str(), PUBLIC_FOLDERS, Some(b'/'));
+    match fault {
+        Fault::Remote(error @ ClientError::Refused { .. }) if is_public => Fault::Item(format!(
+            "{error}; check that this account may create folders (right k) in the old server's public \
+             root and in the parent folder; Dovecot reads that from their dovecot-acl files"
+        )),
+        other => other,
     }
 }
 

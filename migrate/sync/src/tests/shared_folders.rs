@@ -8,7 +8,7 @@ use mailrook_store_api::{
     meta::{PolicyKey, PolicyKind, PolicySubject},
     namespaces::{NamespaceLayout, NamespacePolicy},
     policies,
-    shard::AccountOperation,
+    shard::{AccountOperation, NewMailbox},
 };
 use mailrook_tests::old_server::{OldServer as Server, OldServerOptions, Software};
 use mailrook_types::{AccountId, Rights};
@@ -166,4 +166,20 @@ async fn public_folders_move_in_and_back_with_their_owner() {
     complete(rig.worker().sync_back().await);
     let status = rig.old_client().await.status(b"Public/News").await.unwrap();
     assert_eq!(status.messages, Some(2));
+
+    rig.worker().release().await.unwrap();
+    let new = NewMailbox {
+        name: name("Public Folders/Plans"),
+        special_use: None,
+        subscribed: false,
+    };
+    rig.execute(AccountOperation::CreateMailbox(new))
+        .await
+        .unwrap();
+    let root = public.path().join("dovecot-acl");
+    fs::write(&root, format!("user={USER} lrwstipea\n")).unwrap();
+    let failures = format!("{:?}", rig.worker().sync_back().await.unwrap().failures);
+    assert!(failures.contains("public root"), "{failures}");
+    fs::write(&root, format!("user={USER} lrwstipekxa\n")).unwrap();
+    complete(rig.worker().sync_back().await);
 }
