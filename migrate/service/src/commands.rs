@@ -430,14 +430,11 @@ impl MigrationService {
             return self.table.update(account.id, change).await.map(|_| None);
         }
         let record = change(self.table.get(account.id).await?)?;
-        let (MigrationAction::Finish { force }, Phase::CutOver { .. }) = (action, record.phase)
-        else {
-            return Ok(None);
-        };
-        let purge = PurgePlan::read(self, &record).await?;
-        match purge.objection().filter(|_| !force) {
-            Some(why) => refused(why),
-            None => Ok(purge.preview()),
+        match (action, record.phase) {
+            (MigrationAction::Finish { .. }, Phase::CutOver { .. }) => {
+                Ok(PurgePlan::read(self, &record).await?.preview())
+            }
+            _ => Ok(None),
         }
     }
 

@@ -24,7 +24,6 @@ use tracing::{info, warn};
 use crate::{
     MigrationService,
     engine::{AccountEngine, Source, Step},
-    purge::PurgePlan,
     record::{Counts, Findings, Migration, Phase, Request, not_copied},
 };
 
@@ -183,10 +182,6 @@ impl Job {
             if now >= until.saturating_add(Timestamp::unconfirmed_jump()));
         let outcome = self.pass(step).await?;
         if is_over && objection(&outcome, false).is_none() {
-            let purge = PurgePlan::read(&self.service, &self.record).await?;
-            if let Some(why) = purge.objection() {
-                return self.complete(Some(why)).await;
-            }
             self.save(|record| record.submit(Request::Finish { force: false }))
                 .await?;
             return self.end(Phase::Finished).await;
@@ -200,13 +195,7 @@ impl Job {
     async fn finish(&mut self, force: bool) -> Result<(), JobError> {
         let outcome = self.pass(Step::Stragglers).await?;
         match objection(&outcome, false).filter(|_| !force) {
-            None => {
-                let purge = PurgePlan::read(&self.service, &self.record).await?;
-                match purge.objection().filter(|_| !force) {
-                    None => self.end(Phase::Finished).await,
-                    why => self.complete(why).await,
-                }
-            }
+            None => self.end(Phase::Finished).await,
             Some(why) => {
                 let why = format!("not finished, because mail may be left at the back end: {why}");
                 self.complete(Some(why)).await

@@ -1,5 +1,5 @@
 //! Deletion of the retained mail at the end of a migration. It may be the last copy, so a large loss
-//! needs the administrator's consent, which `--force` does not give.
+//! stays in the account unless the administrator has accepted it. `--force` is no such consent.
 
 use mailrook_admin_api::MigrationPreview;
 use mailrook_migrate_sync::{RETAINED, RetainedMail, SyncError, SyncItem};
@@ -28,16 +28,6 @@ impl PurgePlan {
             retained,
             needs_consent,
         })
-    }
-
-    /// Returns the reason not to finish without `--force`, if there is one.
-    pub fn objection(&self) -> Option<String> {
-        let count = messages(self.retained.messages);
-        self.needs_consent.then(|| format!(
-                "not finished, because {RETAINED:?} may hold the last copy of {count}; keep that mail \
-                 with `mailrook migrate finish --force`, or allow its deletion with `mailrook migrate \
-                 start --accept removal` for this account"
-        ))
     }
 
     /// Describes the retained mail for a dry run, if there is any.
@@ -71,12 +61,16 @@ impl Job {
             .await?
             .messages;
         let deleted = messages(plan.retained.messages.saturating_sub(kept));
+        let why = match plan.needs_consent {
+            true => "; the old server lost much of the account, so this may be the last copy",
+            false => "",
+        };
         let item = SyncItem::Folder(RETAINED.to_owned()).to_string();
         let mut findings = service.table.findings(record).await?;
         findings.notes.retain(|note| !note.contains(RETAINED));
         findings
             .notes
-            .push(format!("{item}: deleted {deleted}, kept {kept}"));
+            .push(format!("{item}: deleted {deleted}, kept {kept}{why}"));
         service.table.put_findings(record, &findings).await?;
         self.save(|record| record.has_findings = true).await
     }

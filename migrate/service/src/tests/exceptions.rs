@@ -6,7 +6,7 @@ use mailrook_admin_api::{
 use mailrook_migrate_sync::Exceptions;
 
 use super::{
-    CUTOVER, FINISH, PERIOD, following,
+    CUTOVER, FINISH, following,
     world::{PASSWORD, Trouble, World},
 };
 use crate::{engine::Step, table::EXCEPTIONS_ROWS};
@@ -108,19 +108,6 @@ async fn large_loss_is_purged_only_with_consent() {
         world.mail.lock().retained.lost = 6;
         world.mail.lock().retained.messages = 6;
         world.change(CUTOVER).await;
-        world.log_out();
-        if accepted < 6 {
-            assert!(
-                world
-                    .change(FINISH)
-                    .await
-                    .aborted
-                    .unwrap()
-                    .contains("6 messages")
-            );
-            tokio::time::sleep(PERIOD * 2).await;
-            assert_eq!(world.info().await.state, MigrationState::CutOver);
-        }
         let dry_run = AdminRequest::migration_change(vec![world.user.clone()], forced, true);
         let preview = world.ask(dry_run.request).await.preview.unwrap();
         assert!(preview.notes[0].contains(planned));
