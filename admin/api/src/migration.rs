@@ -198,7 +198,7 @@ pub struct MigrationOutcome {
     /// cluster has always hosted. `error` says why.
     #[serde(default)]
     pub skipped: bool,
-    /// Contents of the account at the back end; only in a dry run of `migration-start`.
+    /// Only in a dry run: the contents at the back end for a start, or the retained mail for a finish.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preview: Option<MigrationPreview>,
 }
