@@ -36,6 +36,7 @@ export function Frame({ identity }: { identity: ConsoleSession }) {
             type="button"
             class="icon-button menu"
             aria-label="Menu"
+            title="Menu"
             aria-expanded={isMenuOpen}
             onClick={() => setMenuOpen(!isMenuOpen)}
           >

@@ -177,6 +177,7 @@ function Groups({ card }: { card: StoredCard }) {
               <button
                 type="button"
                 aria-label={t("removeItem", { name: shownName(group) })}
+                title={t("removeItem", { name: shownName(group) })}
                 onClick={() => setMembership(app, group, card, false)}
               >
                 ×

@@ -165,6 +165,7 @@ export function Attachments({ parts, images, showMessage }: AttachmentsProps) {
           <button
             type="button"
             class="thumbnail"
+            title={name}
             aria-label={t("previewFile", { name })}
             onClick={() => (previewed.value = part)}
           >

@@ -20,6 +20,7 @@ export function Files({ composition }: { composition: Composition }) {
             <button
               type="button"
               aria-label={t("removeItem", { name: attachment.name })}
+              title={t("removeItem", { name: attachment.name })}
               onClick={() => composition.change({ attachments: attachments.filter((other) => other !== attachment) })}
             >
               ×
@@ -36,6 +37,7 @@ export function Files({ composition }: { composition: Composition }) {
             <button
               type="button"
               aria-label={t("removeItem", { name: upload.name })}
+              title={t("removeItem", { name: upload.name })}
               onClick={() => upload.abort.abort()}
             >
               ×

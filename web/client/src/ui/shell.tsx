@@ -150,7 +150,13 @@ export function Shell() {
         </main>
       )}
       {view === "mail" && (
-        <button type="button" class="primary compose-small" aria-label={t("compose")} onClick={write}>
+        <button
+          type="button"
+          class="primary compose-small"
+          aria-label={t("compose")}
+          title={t("compose")}
+          onClick={write}
+        >
           <Icon name="drafts" />
         </button>
       )}
