@@ -14,6 +14,7 @@ import { parseAddresses, withoutDuplicates } from "./addresses.ts";
 import { patchOf } from "./changes.ts";
 import { type Attachment, type Draft, emailOf, type Picture, type SentText, withQuote } from "./drafts.ts";
 import type { LocalDrafts } from "./local-drafts.ts";
+import { cancelScheduled, loadScheduled } from "./scheduled.ts";
 import { copyToTeam, markOriginal, removeTeamCopy } from "./sent-mail.ts";
 import type { MailStore } from "./store.ts";
 import {
@@ -31,7 +32,7 @@ const SAVE_DELAY_MS = 2_000;
 const DISCARD_DELAY_MS = 10_000;
 
 /** A draft whose date is further from the time of sending is saved again first. */
-const DATE_ERROR_MS_MAX = 60_000;
+const DATE_ERROR_MS_MAX = 5_000;
 
 export interface FileUpload {
   id: string;
@@ -75,6 +76,8 @@ export interface StoredDraft {
   sending: SendOrder | null;
   /** True if there is nothing to save. Such a message passes only to the next session of the same page. */
   isUnchanged?: boolean;
+  /** Set on reading if a later write has failed. */
+  isStale?: boolean;
 }
 
 /** The session in which a message is written. */
@@ -175,7 +178,8 @@ export class Composition {
     if (request) await this.sendSave(request).catch(() => {});
     for (const id of [...this.earlierIds]) {
       const keywords = await this.keywordsOf(id);
-      if (!keywords || keywords.$draft) continue;
+      // IMAP clients delete the draft that they send. This client deletes none before it knows the outcome of the save.
+      if (keywords ? keywords.$draft : id !== request?.replacedId) continue;
       this.earlierIds.splice(this.earlierIds.indexOf(id), 1);
       this.isSuperseded = true;
     }
@@ -571,17 +575,20 @@ export class Composition {
 
   /** Undoes sending. Resolves to true if the message is a draft again, and to false if it was already sent. */
   async cancel(): Promise<boolean> {
-    if (!this.submission && this.isSubmittedEarlier) {
-      await this.sent;
-      if (!this.submission) return false;
-    }
+    if (!this.submission && this.isSubmittedEarlier) await this.sent;
     this.sending = null;
-    void this.persist();
-    if (!this.submission) return true;
-    if (!(await this.submission.cancel())) return false;
-    await this.sent;
+    const persisted = this.persist();
+    if (!this.submission && !this.isSubmittedEarlier) return persisted.then(() => true);
+    if (!(await (this.submission?.cancel() ?? this.cancelEarlier()))) return false;
+    await Promise.all([persisted, this.sent]);
     await Promise.allSettled(this.undoSteps.splice(0).map((undo) => undo()));
     return true;
+  }
+
+  /** Cancels the submission of an earlier page, if the server still holds the message. */
+  private async cancelEarlier(): Promise<boolean> {
+    const held = (await loadScheduled(this.store.connection, true)).find(({ emailId }) => emailId === this.emailId);
+    return held !== undefined && cancelScheduled(this.store, held);
   }
 
   /** Drops all that the server does not have yet. */

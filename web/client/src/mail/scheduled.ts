@@ -41,8 +41,8 @@ export function presetTimes(now: Date, delayMs: number): [PresetName, Date][] {
   return presets.filter(([, time]) => time > now && time.getTime() <= now.getTime() + delayMs);
 }
 
-/** The earliest first. Leaves out mail that is held only for undo send. */
-export async function loadScheduled(connection: Connection): Promise<ScheduledMessage[]> {
+/** The earliest first. Leaves out mail that is held only for undo send, unless `withHeld` is set. */
+export async function loadScheduled(connection: Connection, withHeld = false): Promise<ScheduledMessage[]> {
   const batch = connection.separateBatch();
   const filter = { undoStatus: "pending" };
   const query = batch.call<QueryResponse>("EmailSubmission/query", {
@@ -53,7 +53,7 @@ export async function loadScheduled(connection: Connection): Promise<ScheduledMe
   const args = { "#ids": submissions.at("/list/*/emailId"), properties: ["subject"] };
   const emails = await batch.call<GetResponse<EmailSummary>>("Email/get", args).result;
   return (await submissions.result).list
-    .filter(({ envelope }) => !(Number(envelope?.mailFrom.parameters?.HOLDFOR) <= HOLD_SECONDS))
+    .filter(({ envelope }) => withHeld || !(Number(envelope?.mailFrom.parameters?.HOLDFOR) <= HOLD_SECONDS))
     .map(({ id, emailId, sendAt, envelope }) => ({
       id,
       emailId,

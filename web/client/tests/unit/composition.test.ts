@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { SignedOut } from "../../src/jmap/http.ts";
 import { Canceled } from "../../src/jmap/outbox.ts";
 import type { Email, GetResponse, Identity } from "../../src/jmap/types.ts";
-import { Composition, type StoredDraft } from "../../src/mail/composition.ts";
+import { Composition, DraftSuperseded, type StoredDraft } from "../../src/mail/composition.ts";
 import { attachmentOf, emptyDraft } from "../../src/mail/drafts.ts";
 import { LocalDrafts } from "../../src/mail/local-drafts.ts";
 import { PerhapsSent, Submission } from "../../src/mail/submission.ts";
@@ -201,4 +201,22 @@ test("a draft in the first format of browser storage is sent", async () => {
     "isSuperseded":false,"uploads":[],"unanswered":null,"sending":{"id":"s","since":0,"sendAt":null,"plan":null}}`);
   await Composition.fromStored(store, [ANNA], stored, { unsaved: new Set(), shared: [] }).send();
   assert.equal(server.email(server.sent[0] ?? "")?.bodyValues.text?.value, "Hi");
+});
+
+test("an interrupted Send stops if another client has deleted the previous draft", async () => {
+  const { server, store, save } = await openDrafts();
+  let [stored, die] = [null as StoredDraft | null, () => {}];
+  const write = async (_: string, record: StoredDraft | null) => {
+    if (stored?.sending && stored.unanswered && !record?.unanswered) await new Promise(() => die());
+    stored = structuredClone(record);
+  };
+  const host = { ...newHost(), local: { write, writeFile() {} } };
+  const first = new Composition(store, [ANNA], { ...emptyDraft(ANNA), to: [ANNA] }, null, host);
+  await save(first, "one");
+  first.change({ subject: "two" });
+  await Promise.race([new Promise<void>((resolve) => (die = resolve)), first.send()]);
+  assert.ok(stored);
+  await store.connection.call("Email/set", { destroy: [stored.emailId] });
+  await assert.rejects(Composition.fromStored(store, [ANNA], stored, newHost()).send(), DraftSuperseded);
+  assert.deepEqual(server.sent, []);
 });
