@@ -214,6 +214,8 @@ export class App {
   /** Starts listening for events; returns the signal that aborts the listeners. */
   start(): AbortSignal {
     const { signal: stop } = this.stopped;
+    // The URL may have changed while the first rows were loading.
+    this.followAddress();
     addEventListener("popstate", () => this.followHistory(), { signal: stop });
     addEventListener("pagehide", () => this.outbox.flush(), { signal: stop });
     addEventListener(

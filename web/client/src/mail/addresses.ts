@@ -33,10 +33,22 @@ export function isAddress(text: string): boolean {
   return /^[^\s@<>,;]+@[^\s@<>,;]+$/.test(text);
 }
 
+/** Also refuses a stray dot (RFC 5321 §4.1.2), which must not keep a list from being split into addresses. */
+export function isRecipient(text: string): boolean {
+  return isAddress(text) && !/(^|[.@])([.@]|$)/.test(text.replace(/^".*"@/, "quoted@"));
+}
+
+/** Invisible characters that come with copied text. Joiners are not among them, because some scripts need those. */
+const INVISIBLE = /[\u00ad\u200b\u2060\p{Bidi_Control}]/gu;
+
 /** A quoted name, an address in brackets, a comment, a separator, or a word. */
 const TOKEN = /"[^"]*"|<[^<>]*>|\([^()]*\)|[,;]|[^\s,;<"]+/g;
 
-const bareAddress = (word: string) => word.trim().replace(/^'(.*)'$|^mailto:/i, "$1");
+const bareAddress = (word: string) =>
+  word
+    .replace(INVISIBLE, "")
+    .trim()
+    .replace(/^'(.*)'$|^mailto:/i, "$1");
 
 /** Text that belongs to no address is returned as an invalid one, so that the user sees it. */
 function parseLine(line: string): EmailAddress[] {

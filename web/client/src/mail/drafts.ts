@@ -148,7 +148,10 @@ export function replyTo(email: Email, toAll: boolean, identities: Identity[], is
   const sender = email.replyTo?.length ? email.replyTo : (email.from ?? []);
   // A reply to one's own message goes to its original recipients. Only the first identity is the user's alone: others
   // may be granted addresses of colleagues, so mail from them counts as one's own only in the Sent mailbox.
-  const authors = isInSent ? identities : identities.slice(0, 1);
+  // A team answers a member who wrote to it like anyone else.
+  const isToTeam =
+    identity?.email.toLowerCase() === owner.toLowerCase() && email.to?.some((to) => isSameAddress(to, identity));
+  const authors = isInSent ? identities : identities.slice(0, isToTeam ? 0 : 1);
   const isAuthor = (address: EmailAddress) =>
     authors.some((own) => withoutDetail(own.email) === withoutDetail(address.email));
   // A web form sends from and to the user's own address, and names the visitor in Reply-To.

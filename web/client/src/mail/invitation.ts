@@ -13,6 +13,8 @@ export interface CalendarEvent {
   unknownZone: string | null;
   /** Original start of the occurrence that this event replaces. */
   recurrenceId: Date | null;
+  /** True if the change also applies to all later occurrences (RFC 5545 §3.2.13). */
+  includesFuture: boolean;
   isCancelled: boolean;
   /** Unfolded lines that a reply must echo. */
   identifyingLines: string[];

@@ -6,6 +6,7 @@
 import { signal } from "@preact/signals";
 import type { Id } from "../jmap/types.ts";
 import type { StoredDraft } from "./composition.ts";
+import { readNotes, writeNote } from "./draft-notes.ts";
 
 const DATABASE = "mailrook-drafts";
 
@@ -41,8 +42,11 @@ export class LocalDrafts {
         await transact("drafts", (table) => table.put(stored, [this.accountId, id]));
       } else if (lockedIds.has(id)) await remove([this.accountId, id]);
       this.isFailing.value = false;
+      writeNote(this.accountId, "stale", id, "");
     } catch {
       this.isFailing.value = true;
+      // The previous record may hold a Send that was undone since. Unless it can be marked, it must go.
+      if (!writeNote(this.accountId, "stale", id, "1")) await remove([this.accountId, id]).catch(() => {});
     }
   }
 
@@ -65,11 +69,21 @@ export class LocalDrafts {
     const read = () => transact("drafts", (table) => table.get([this.accountId, id]));
     return lock(id)
       .then(read)
+      .then((stored) =>
+        stored && readNotes(this.accountId, "stale").has(id) ? { ...stored, sending: null, isStale: true } : stored,
+      )
       .catch(() => undefined);
   }
 
-  clear(): Promise<void> {
-    return remove([this.accountId]).catch(() => {});
+  async clear(): Promise<void> {
+    const removeNotes = (kind: "keys" | "stale") => {
+      for (const [id] of readNotes(this.accountId, kind)) writeNote(this.accountId, kind, id, "");
+    };
+    removeNotes("keys");
+    await remove([this.accountId]).then(
+      () => removeNotes("stale"),
+      () => {},
+    );
   }
 }
 

@@ -166,6 +166,11 @@ export class MailStore {
     return this.mailboxes.value.find((mailbox) => mailbox.role === role);
   }
 
+  /** True for the user's own drafts. Some IMAP clients store theirs without the flag. */
+  isEditable({ keywords, mailboxIds }: EmailSummary): boolean {
+    return !this.isShared && Boolean(keywords.$draft || mailboxIds[this.mailboxByRole("drafts")?.id ?? ""]);
+  }
+
   mayIn(right: keyof MailboxRights, mailboxId: Id): boolean {
     return !this.isShared || this.mailbox(mailboxId)?.myRights?.[right] === true;
   }

@@ -63,6 +63,8 @@ function readEvent(component: ICAL.Component): CalendarEvent {
     isAllDay: start !== null && event.startDate.isDate,
     unknownZone: start && undefinedZone(start),
     recurrenceId: event.recurrenceId?.toJSDate() ?? null,
+    includesFuture:
+      component.getFirstProperty("recurrence-id")?.getFirstParameter("range")?.toUpperCase() === "THISANDFUTURE",
     isCancelled: textOf(component, "status").toUpperCase() === "CANCELLED",
     identifyingLines: echoed.map((property) => property.toICALString()),
   };

@@ -23,17 +23,22 @@ function write(app: App, draft: Draft, emailId: Id | null = null): boolean {
   return composers.open(composition, true);
 }
 
-export async function writeNew(app: App, to: EmailAddress[] = []): Promise<boolean> {
-  const [identity] = await app.requireIdentities();
-  return write(app, { ...emptyDraft(identity), to });
+/** In a shared account, a new message is from its owner if the user may send from that address. */
+async function newDraft(app: App): Promise<Draft> {
+  const isShared = app.shown.isShared && app.route.peek().view === "mail";
+  const owner = { name: null, email: isShared ? app.shown.connection.accountName : "" };
+  const identities = await app.requireIdentities();
+  return emptyDraft(identities.find((identity) => isSameAddress(identity, owner)) ?? identities[0]);
 }
 
-/** Follows a `mailto:` link (RFC 6068). In a shared account it writes as the owner, whom a mailing list knows. */
+export async function writeNew(app: App, to: EmailAddress[] = []): Promise<boolean> {
+  return write(app, { ...(await newDraft(app)), to });
+}
+
+/** Follows a `mailto:` link (RFC 6068). */
 export async function writeTo(app: App, link: string): Promise<void> {
   const { to, cc, bcc, subject, body } = parseMailto(link);
-  const identities = await app.requireIdentities();
-  const owner = { name: null, email: app.shown.isShared ? app.shown.connection.accountName : "" };
-  const draft = emptyDraft(identities.find((identity) => isSameAddress(identity, owner)) ?? identities[0]);
+  const draft = await newDraft(app);
   write(app, { ...draft, to, cc, bcc: [...draft.bcc, ...bcc], subject, html: textToHtml(body) + draft.html });
 }
 
@@ -53,6 +58,8 @@ export async function editDraft(app: App, id: Id): Promise<boolean> {
   const [identities] = await Promise.all([app.requireIdentities(), store.loadFullEmails([id])]);
   const email = store.fullEmail(id);
   if (!email) return false;
+  // Saving and sending take a missing keyword to mean that another client has sent the draft.
+  if (!email.keywords.$draft && store.isEditable(email)) store.change(new Map([[id, { keywords: { $draft: true } }]]));
   const whole = await withWholeText(connection, email);
   const content = await quotedContent(connection, whole, true, inlineStyles);
   const attachments = await uploadUnpacked(connection, content.attachments);

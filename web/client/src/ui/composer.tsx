@@ -5,7 +5,7 @@
 import { useSignal } from "@preact/signals";
 import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
 import { unansweredSince } from "../jmap/http.ts";
-import { isAddress } from "../mail/addresses.ts";
+import { isRecipient } from "../mail/addresses.ts";
 import { FileTooLarge } from "../mail/composition.ts";
 import { type Draft, isAttachmentForgotten, isBlank, newCid, signatureHtml } from "../mail/drafts.ts";
 import { dataUrl } from "../mail/embedded-images.ts";
@@ -24,7 +24,7 @@ import { PlainEditor, toggleFormat } from "./plain-editor.tsx";
 import { SendLater } from "./send-later.tsx";
 import { sendFailure } from "./sending.ts";
 
-const SAVE_TEXTS = { clean: null, changed: "notSaved", saving: "saving", saved: "saved" } as const;
+const SAVE_TEXTS = { clean: null, changed: null, saving: "saving", saved: "saved" } as const;
 
 export function ComposerWindows() {
   const windows = composersOf(useApp()).windows.value;
@@ -71,7 +71,7 @@ function TitleBar({ window, onClose }: { window: ComposerWindow; onClose: () => 
 /** User-facing reason why the draft cannot be sent yet; null if it can. */
 function obstacleOf({ to, cc, bcc }: Draft): string | null {
   const recipients = [...to, ...cc, ...bcc];
-  const invalid = recipients.find((recipient) => !isAddress(recipient.email));
+  const invalid = recipients.find((recipient) => !isRecipient(recipient.email));
   if (invalid) return t("invalidAddress", { address: invalid.email });
   return recipients.length === 0 ? t("noRecipients") : null;
 }
@@ -83,6 +83,8 @@ function focusIn(element: HTMLElement | null, { to }: Draft): void {
   element?.querySelector<HTMLElement>(to.length > 0 ? ".editor" : ".recipients input")?.focus();
   if (keyBuffer.value) document.execCommand("insertText", false, keyBuffer.value);
   keyBuffer.value = "";
+  // Removes the stored copy.
+  keyBuffer.dispatchEvent(new Event("input"));
   keyBuffer.remove();
 }
 
@@ -109,6 +111,10 @@ function Composer({ window, row }: { window: ComposerWindow; row: number }) {
   const { view, account, threadId } = app.route.value;
   const isAnswered = threadId !== null && threadId === draft.threadId && account === (draft.sharedAccountId ?? null);
   const isInline = size === "normal" && view === "mail" && isAnswered;
+  const hasTeamAnswer = () =>
+    draft.origin?.keyword === "$answered" &&
+    app.shared.byId(draft.sharedAccountId ?? null)?.email(draft.origin.id)?.keywords.$answered;
+  const hadTeamAnswer = useRef(hasTeamAnswer());
 
   useLayoutEffect(() => {
     if (!wantsFocus.value) return;
@@ -178,7 +184,8 @@ function Composer({ window, row }: { window: ComposerWindow; row: number }) {
     composition.commitTyped();
     warning.value = obstacleOf(composition.current);
     if (warning.value || !composition.identity) return false;
-    const doubt = question();
+    const collision = hasTeamAnswer() && !hadTeamAnswer.current && t("answeredMeanwhile");
+    const doubt = [collision, question()].filter(Boolean).join(" ");
     if (!doubt || doubt === asked.value) return true;
     warning.value = doubt;
     asked.value = doubt;

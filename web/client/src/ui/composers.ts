@@ -4,6 +4,8 @@ import type { App, Notice } from "../app.ts";
 import { SignedOut, sleep, unansweredSince, whenUnanswered } from "../jmap/http.ts";
 import type { Id } from "../jmap/types.ts";
 import { Composition, type CompositionHost, type StoredDraft } from "../mail/composition.ts";
+import { readNotes, writeNote } from "../mail/draft-notes.ts";
+import { emptyDraft, textToHtml } from "../mail/drafts.ts";
 import { LocalDrafts } from "../mail/local-drafts.ts";
 import { mediumDate, t } from "../texts/index.ts";
 import { keyBuffer } from "./drafts.ts";
@@ -180,12 +182,25 @@ class Composers implements CompositionHost {
     const { accountId } = this.app.connection;
     const interrupted = byAccount.get(accountId)?.compositions ?? [];
     const ids = await this.local.ids();
-    if (interrupted.length + ids.length > 0) await this.app.requireIdentities();
+    if (interrupted.length + ids.length + readNotes(accountId, "keys").size > 0) await this.app.requireIdentities();
     if (this.isStopped) return;
     byAccount.set(accountId, this);
     for (const composition of interrupted) this.restore(composition.stored());
     const isNew = (id: string) => !this.compositions.some((composition) => composition.id === id);
     for (const id of ids.filter(isNew)) void this.local.adopt(id).then((stored) => stored && this.restore(stored));
+    this.restoreKeys(accountId);
+  }
+
+  /** Text that was typed for a composer that never opened becomes a new message. */
+  private restoreKeys(accountId: Id): void {
+    const identities = this.app.identities.peek();
+    for (const [id, text] of readNotes(accountId, "keys")) {
+      if (keyBuffer.value && keyBuffer.name === id) continue;
+      const composition = new Composition(this.app.store, identities, emptyDraft(identities[0]), null, this);
+      composition.change({ text, html: textToHtml(text) });
+      this.open(composition);
+      writeNote(accountId, "keys", id, "");
+    }
   }
 
   private restore(stored: StoredDraft): void {
@@ -202,6 +217,7 @@ class Composers implements CompositionHost {
     );
     this.loadQuotation(composition);
     if (sending) this.send(composition, sending.sendAt);
+    else if (stored.isStale) this.warn(composition, t("draftStale"));
     else if (isLate) this.warn(composition, t("notSent", { reason: t("draftKept") }));
     else if (stored.isOpen) this.open(composition);
     if (!sending) this.save(composition);

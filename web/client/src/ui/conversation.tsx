@@ -11,6 +11,7 @@ import { Icon, type IconName } from "./icons.tsx";
 import { Initials } from "./initials.tsx";
 import { LabelLinks } from "./labels.tsx";
 import { OpenMessage } from "./open-message.tsx";
+import { useOwnDrafts } from "./own-drafts.ts";
 
 function FoldedMessage({ email, onOpen }: { email: EmailSummary; onOpen: () => void }) {
   const sender = email.from?.[0];
@@ -84,6 +85,7 @@ export function Conversation({ threadId, emailId }: { threadId: Id; emailId: Id 
   const last = emails.findLast((email) => !email.keywords.$draft) ?? emails.at(-1);
   const expanded = useExpanded(emails, last, [store, threadId, emailId]);
   useBodies(emails);
+  const ownDrafts = useOwnDrafts(emails);
 
   useLayoutEffect(() => {
     hasFailed.value = false;
@@ -137,6 +139,9 @@ export function Conversation({ threadId, emailId }: { threadId: Id; emailId: Id 
           />
         );
       })}
+      {ownDrafts.map((draft) => (
+        <FoldedMessage key={`own ${draft.id}`} email={draft} onOpen={() => void continueDraft(app, draft)} />
+      ))}
       {answered && <Answers email={answered} />}
     </section>
   );

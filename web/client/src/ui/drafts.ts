@@ -1,6 +1,8 @@
 /** Functions that open the composer. */
 import type { App } from "../app.ts";
+import { newId } from "../jmap/outbox.ts";
 import type { Email, EmailSummary } from "../jmap/types.ts";
+import { writeNote } from "../mail/draft-notes.ts";
 import { type LazyChunk, lazyChunk, requireLazyChunk } from "./lazy-loader.ts";
 
 export type AnswerKind = "reply" | "replyAll" | "forward" | "forwardAttached" | "continue";
@@ -13,6 +15,9 @@ keyBuffer.onkeydown = ({ key }) => (key === "Escape" ? keyBuffer.blur() : key !=
 
 /** `open` resolves to true if it has opened a composer, which then empties and removes the buffer. */
 async function withKeyBuffer(app: App, open: (chunk: LazyChunk) => Promise<boolean>): Promise<void> {
+  // The note outlasts a crash, and a composer that fails to open.
+  if (!keyBuffer.value) keyBuffer.name = newId();
+  keyBuffer.oninput = () => void writeNote(app.connection.accountId, "keys", keyBuffer.name, keyBuffer.value);
   document.body.appendChild(keyBuffer).focus();
   if (await open(lazyChunk.peek() ?? (await requireLazyChunk())).catch((error) => app.reportFailure(error))) return;
   keyBuffer.value = "";

@@ -59,7 +59,12 @@ function periodOf({ start, end, isAllDay, unknownZone }: CalendarEvent): string 
 function Exception({ event }: { event: CalendarEvent }) {
   const date = event.recurrenceId ? formatPeriod(event.recurrenceId, null, true) : "";
   const change = [periodOf(event), event.location].filter(Boolean).join(" · ");
-  return <p class="muted">{t(event.isCancelled ? "occurrenceCancelled" : "occurrenceChanged", { date, change })}</p>;
+  return (
+    <p class="muted">
+      {t(event.isCancelled ? "occurrenceCancelled" : "occurrenceChanged", { date, change })}
+      {event.includesFuture && ` · ${t("occurrencesFuture")}`}
+    </p>
+  );
 }
 
 export function InvitationCard({ email, part }: { email: Email; part: BodyPart }) {
@@ -108,7 +113,7 @@ export function InvitationCard({ email, part }: { email: Email; part: BodyPart }
       {start && (
         <p>
           {periodOf(invitation.value)}
-          {recurrenceId && ` · ${t("occurrence")}`}
+          {recurrenceId && ` · ${t(invitation.value.includesFuture ? "occurrencesFuture" : "occurrence")}`}
           {repeats && ` · ${t("repeats")}`}
         </p>
       )}

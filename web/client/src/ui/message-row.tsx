@@ -90,7 +90,7 @@ export const MessageRow = memo((props: RowProps) => {
   const { store, email, emails, conversation, snippet, isSelected, isLocked, isOpen } = props;
   const isUnread = emails.some((member) => !member.keywords.$seen);
   const isFlagged = emails.some((member) => member.keywords.$flagged);
-  const { isShared, sharedId: account } = store;
+  const account = store.sharedId;
   const inAccount = (command: () => unknown) => {
     if (isLocked) return app.notify(t("oneAccountOnly"));
     app.showAccount(store);
@@ -132,7 +132,7 @@ export const MessageRow = memo((props: RowProps) => {
           if (event.ctrlKey || event.metaKey) return;
           event.preventDefault();
           if (!app.selection.isEmpty) toggle();
-          else if (email.keywords.$draft && props.isOutgoing && !isShared) void continueDraft(app, email);
+          else if (props.isOutgoing && store.isEditable(email)) void continueDraft(app, email);
           else app.openEmail(email, store);
         }}
       >

@@ -52,7 +52,7 @@ export function OpenMessage({ email, onFold }: { email: Email; onFold: () => voi
           <span class="narrow">{shortDate(email.receivedAt)}</span>
         </time>
         <div class="message-commands">
-          {email.keywords.$draft && !app.shown.isShared ? (
+          {app.shown.isEditable(email) ? (
             <button type="button" class="primary" onClick={() => writeFrom(app, "continue", email)}>
               {t("editDraft")}
             </button>

@@ -3,7 +3,14 @@ import { useSignal } from "@preact/signals";
 import { useLayoutEffect, useRef } from "preact/hooks";
 import { useColleagues } from "../contacts/entry-points.tsx";
 import type { EmailAddress } from "../jmap/types.ts";
-import { displayName, formatAddress, isAddress, parseAddresses, withoutDuplicates } from "../mail/addresses.ts";
+import {
+  displayName,
+  formatAddress,
+  isAddress,
+  isRecipient,
+  parseAddresses,
+  withoutDuplicates,
+} from "../mail/addresses.ts";
 import { matchingAddresses, type Suggestion } from "../mail/contacts.ts";
 import { t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
@@ -11,6 +18,9 @@ import { useApp } from "./context.ts";
 const OFFERS_MAX = 6;
 
 const COLLEAGUE_OFFERS_MAX = 3;
+
+/** This many chips may not all be in view. */
+const COUNTED_MIN = 3;
 
 const domainOf = (email: string) => email.slice(email.lastIndexOf("@") + 1).toLowerCase();
 
@@ -46,7 +56,7 @@ export function Recipients({ label, name, addresses, contacts, onChange, onText 
   const chosen = picked.value ?? defaultOffer(offers, typed.value);
   const { connection, identities } = useApp();
   const ownDomains = [connection.session.username, ...identities.value.map(({ email }) => email)].map(domainOf);
-  const isExternal = ({ email }: EmailAddress) => isAddress(email) && !ownDomains.includes(domainOf(email));
+  const isExternal = ({ email }: EmailAddress) => isRecipient(email) && !ownDomains.includes(domainOf(email));
 
   function add(added: EmailAddress[]) {
     typed.value = "";
@@ -70,7 +80,7 @@ export function Recipients({ label, name, addresses, contacts, onChange, onText 
     if (step && offers.length > 0) picked.value = (Math.max(chosen + step, -1) + offers.length) % offers.length;
     else if ((event.key === "Enter" || event.key === "Tab") && offer) add(offer.members ?? [offer]);
     else if (ends.includes(event.key) && typed.value.trim()) add(parseAddresses(typed.value));
-    else if (event.key === "Backspace" && last && !isAddress(last.email)) edit(last);
+    else if (event.key === "Backspace" && last && !isRecipient(last.email)) edit(last);
     else if (event.key === "Backspace" && last) onChange(addresses.slice(0, -1));
     else if (event.key === "Escape" && offers.length > 0) typed.value = "";
     else return;
@@ -84,7 +94,7 @@ export function Recipients({ label, name, addresses, contacts, onChange, onText 
       <label for={`recipients-${name}`}>{label}</label>
       <div class="chips">
         {addresses.map((address) => (
-          <span key={address.email} class={`chip ${isAddress(address.email) ? "" : "invalid"}`} title={address.email}>
+          <span key={address.email} class={`chip ${isRecipient(address.email) ? "" : "invalid"}`} title={address.email}>
             <button
               type="button"
               class="chip-name"
@@ -101,6 +111,7 @@ export function Recipients({ label, name, addresses, contacts, onChange, onText 
             <button
               type="button"
               aria-label={t("removeItem", { name: displayName(address) })}
+              title={t("removeItem", { name: displayName(address) })}
               onClick={() => onChange(addresses.filter((other) => other !== address))}
             >
               ×
@@ -134,6 +145,7 @@ export function Recipients({ label, name, addresses, contacts, onChange, onText 
           onBlur={() => add(parseAddresses(typed.value))}
         />
       </div>
+      {addresses.length >= COUNTED_MIN && <small class="muted">({addresses.length})</small>}
       {offers.length > 0 && (
         <div role="listbox" id={`offers-${name}`} class="offers" aria-label={label}>
           {offers.map((offer, index) => (

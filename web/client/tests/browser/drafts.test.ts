@@ -100,7 +100,7 @@ test("a change of sender replaces only an unedited signature", { skip }, async (
   assert.equal((await only("drafts", "Signed")).text, "The team and I\nPS\n");
 });
 
-test("a reply takes keys before its quotation loads, and reaches the team also from Drafts", { skip }, async () => {
+test("a reply takes keys before its quotation loads, and reaches the team also when reopened", { skip }, async () => {
   await openTeamMail("Order");
   writer.link.set("cut");
   await writer.page.keyboard.type("rDear Sir");
@@ -111,7 +111,9 @@ test("a reply takes keys before its quotation loads, and reaches the team also f
   const { text, attachments } = await only("drafts", "Re: Order");
   assert.match(text, /^Dear Sir,\n\nThe team\n\nOn .* Ben wrote:\n> Twelve chairs/);
   assert.equal(attachments.length, 1);
-  await openDraft("Re: Order");
+  await writer.openFolder("Inbox", true);
+  await writer.row("Order").click();
+  await writer.page.locator(".message.folded", { hasText: "Dear Sir," }).click();
   await writer.button("Send").click();
   await expectInTeam("Order", ["Inbox: Order $answered $seen", "Sent: Re: Order $seen"]);
 });
@@ -160,7 +162,13 @@ test("a refusal leaves the next message its window and its keys", { skip }, asyn
 test("another client's draft keeps its sender and fields, and the keys typed while it loads", { skip }, async () => {
   const from = [{ name: "Orders", email: anna.user.replace("@", "+shop@") }];
   const replyTo = [{ name: null, email: "desk@example.org" }];
-  await addDraft("Foreign", { from, replyTo, "header:X-Priority": " 1", "header:X-Mozilla-Draft-Info": " internal" });
+  await addDraft("Foreign", {
+    from,
+    replyTo,
+    keywords: {},
+    "header:X-Priority": " 1",
+    "header:X-Mozilla-Draft-Info": " internal",
+  });
   await writer.openFolder("Drafts");
   await writer.row("Foreign").waitFor();
   writer.link.set("cut");
@@ -208,6 +216,75 @@ test("an expired session keeps text, a file and half an address from other users
   await writer.page.getByLabel("Password", { exact: true }).waitFor();
   assert.equal(await writer.localDrafts(), 0);
   await signIn(anna);
+});
+
+test("on a phone, an outage hides no control, and Send reports a colleague's reply", { skip }, async () => {
+  await openTeamMail("Phone");
+  const { page, inTeam } = writer;
+  await page.keyboard.press("c");
+  await writer.composer.getByText("The team").waitFor();
+  await writer.button("Close").click();
+  await page.keyboard.type("rHello");
+  const { ids } = await cluster.call<{ ids: string[] }>(anna, "Email/query", {
+    ...inTeam,
+    filter: { subject: "Phone" },
+  });
+  await cluster.call(anna, "Email/set", { ...inTeam, update: { [`${ids[0]}`]: { "keywords/$answered": true } } });
+  await page.locator(".row", { hasText: "Phone" }).getByRole("img", { name: "Replied" }).waitFor();
+  writer.link.set("cut");
+  await page.keyboard.type("!");
+  await writer.button("Send").click();
+  await writer.composer.getByText("Someone has replied").waitFor();
+  await page.getByText("No answer from the server").waitFor();
+  await page.setViewportSize({ width: 375, height: 700 });
+  assert.equal(await writer.composer.evaluate((element) => element.scrollWidth), 375);
+  await writer.button("Close").click();
+  await writer.composer.waitFor({ state: "detached" });
+  await page.setViewportSize({ width: 1440, height: 900 });
+  writer.link.set("up");
+  await only("drafts", "Re: Phone");
+});
+
+test("a crash keeps keys typed while loading, and resumes no Send undone while storage failed", { skip }, async () => {
+  await writer.openFolder("Drafts");
+  await addDraft("Slow", {});
+  await writer.row("Slow").waitFor();
+  writer.link.set("cut");
+  await writer.compose(ben.user, "Stale");
+  await writer.button("Send").click();
+  await expectSoon(() => writer.localDrafts(), 1);
+  await writer.page.evaluate(() => void Object.assign(IDBObjectStore.prototype, { put: null }));
+  await writer.page.getByRole("button", { name: "Undo", exact: true }).click();
+  await writer.button("Close").click();
+  await writer.row("Slow").click();
+  await writer.page.keyboard.type("Early");
+  await writer.crash();
+  await writer.page.getByRole("img", { name: "may be out of date" }).waitFor();
+  assert.equal(await writer.composer.locator(".editor").inputValue(), "Early");
+  await writer.button("Close").click();
+  await only("drafts", "Stale");
+  await writer.page.locator(".composer").getByRole("button", { name: "Close" }).click();
+});
+
+test("Undo cancels a message that a crashed tab has scheduled", { skip }, async () => {
+  await writer.compose(ben.user, "Resumed");
+  await writer.page.evaluate(() => {
+    const original = window.fetch;
+    window.fetch = (url, init) =>
+      original(url, init).then((response) =>
+        String(init?.body).includes("HOLDUNTIL") ? new Promise<never>(() => {}) : response,
+      );
+  });
+  await writer.button("Send later").click();
+  await writer.page.getByRole("button", { name: "Tomorrow morning" }).click();
+  await expectSoon(
+    async () => (await emailsOf(cluster, anna)).some(({ subject, role }) => subject === "Resumed" && role === "sent"),
+    true,
+  );
+  await writer.crash();
+  await writer.page.getByRole("button", { name: "Undo", exact: true }).click();
+  await writer.button("Close").click();
+  await only("drafts", "Resumed");
 });
 
 test("Send asks once about a message without subject and text", { skip }, async () => {

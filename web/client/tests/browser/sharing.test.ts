@@ -155,7 +155,7 @@ test("sharing: a reply is from the team, and marks the team's message", { skip }
   await annas.getByRole("img", { name: "Replied" }).waitFor();
   await expectMail(anna, "Re: Order", [`Sent: Re: Order ${team}`], { details: ({ from }) => [`${from?.[0]?.email}`] });
   // The team's copy joins the conversation. It is removed, because the next test forwards the latest message.
-  await annas.getByRole("article").nth(1).waitFor();
+  await annas.locator("article:not(:has(.draft))").nth(1).waitFor();
   const { accounts } = await cluster.session(anna);
   const accountId = Object.keys(accounts).find((id) => accounts[id]?.name === team);
   const { ids } = await cluster.call<{ ids: string[] }>(anna, "Email/query", { accountId, filter: { from: team } });

@@ -45,3 +45,8 @@ test("a reply's lines have at most 75 octets", () => {
     assert.equal(read(reply).summary, summary);
   }
 });
+
+test("a change of all future occurrences is told from that of one", () => {
+  const includesFuture = (range: string) => read(calendar(`RECURRENCE-ID${range}:20270111T090000Z`)).includesFuture;
+  assert.deepEqual(["", ";RANGE=THISANDFUTURE"].map(includesFuture), [false, true]);
+});

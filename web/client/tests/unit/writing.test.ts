@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Email, EmailAddress, Identity, Mailbox } from "../../src/jmap/types.ts";
-import { formatAddress, parseAddresses, parseMailto, shortName } from "../../src/mail/addresses.ts";
+import { formatAddress, isRecipient, parseAddresses, parseMailto, shortName } from "../../src/mail/addresses.ts";
 import { matchingAddresses, rankAddresses } from "../../src/mail/contacts.ts";
 import { emptyDraft, forward, isAttachmentForgotten, prefixedSubject, replyTo } from "../../src/mail/drafts.ts";
 import { invitationReply } from "../../src/mail/invitation.ts";
@@ -184,4 +184,14 @@ test("an invitation is read in the zone that it defines, and answered by what na
     const event = parseInvitation(`BEGIN:VCALENDAR\nBEGIN:VEVENT\nDTSTART;${time}\nEND:VEVENT\nEND:VCALENDAR`);
     assert.equal(event?.start?.toISOString(), "2026-07-01T10:00:00.000Z");
   }
+});
+
+test("a team's reply goes to the member who wrote to it", () => {
+  const { from, to } = replyTo(received({ from: [ANNA], to: [WORK] }), false, [ANNA, WORK], false, WORK.email);
+  assert.deepEqual([from?.email, to], [WORK.email, [ANNA]]);
+});
+
+test("stray dots make a recipient invalid, and invisible characters are dropped", () => {
+  const emails = parseAddresses("a@x.test. g..g@x.test .a@x.test a.@x.test z.z@x.test\u200b").map(({ email }) => email);
+  assert.deepEqual([emails.length, emails.filter(isRecipient)], [5, ["z.z@x.test"]]);
 });
