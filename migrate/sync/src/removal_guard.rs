@@ -87,12 +87,13 @@ impl Pass<'_> {
                 )
             })
             .collect();
-        let (mut before, mut there) = (0_u64, 0_u64);
+        let (mut before, mut there, mut has_new_inbox) = (0_u64, 0_u64, false);
         for at in 0..self.checkpoint.links.len() {
             let link = &self.checkpoint.links[at];
             let found = listed.get(&link.source).copied();
             if let Some(validity) = found.and_then(|(_, status)| status.uid_validity) {
                 self.check_inbox(link, validity)?;
+                has_new_inbox |= is_new_inbox(link, validity);
             }
             if plan.skipped.contains(&link.source)
                 || found.is_some_and(|(role, _)| is_routinely_emptied(role))
@@ -109,7 +110,8 @@ impl Pass<'_> {
                 there += u64::from(messages);
             }
         }
-        match is_large_loss(before.saturating_sub(there), before) {
+        let lost = before.saturating_sub(there);
+        match is_large_loss(lost, before) || (has_new_inbox && lost > 0) {
             true => Err(stopped(&format!(
                 "has only {there} messages instead of {before}"
             ))),
@@ -117,16 +119,19 @@ impl Pass<'_> {
         }
     }
 
-    /// Refuses a new UIDVALIDITY for an INBOX that has been read before.
+    /// Refuses a new UIDVALIDITY for an INBOX that has held mail. Until then, Courier's can change
+    /// without cause.
     pub fn check_inbox(&self, link: &Link, validity: UidValidity) -> Result<(), SyncError> {
-        let was_read = link.marks.is_some() || !link.accounted.is_empty();
-        let is_replaced =
-            was_read && link.validity != validity && link.source.eq_ignore_ascii_case(b"INBOX");
+        let is_replaced = is_new_inbox(link, validity) && !link.accounted.is_empty();
         match is_replaced && !self.remote.exceptions.accepts_removal {
             true => Err(stopped("has a new INBOX")),
             false => Ok(()),
         }
     }
+}
+
+fn is_new_inbox(link: &Link, validity: UidValidity) -> bool {
+    link.validity != validity && link.source.eq_ignore_ascii_case(b"INBOX")
 }
 
 pub(crate) fn is_routinely_emptied(special_use: Option<SpecialUse>) -> bool {

@@ -159,7 +159,10 @@ async fn deleted_script_is_retained_but_a_renamed_one_is_not() {
 
 #[tokio::test]
 async fn lost_storage_after_the_cutover_stops_stragglers_and_rollback() {
-    for (folder, messages) in [("INBOX", 1), ("Work", 20)] {
+    // One message arrives afterwards, so losing 21 shrinks the account by 20.
+    for (folder, messages, loses_inbox) in
+        [("INBOX", 1, true), ("Work", 21, false), ("Work", 2, true)]
+    {
         let server = MockServer::microsoft365().await;
         for n in 0..messages {
             add(&server, &[folder], n);
@@ -167,6 +170,9 @@ async fn lost_storage_after_the_cutover_stops_stragglers_and_rollback() {
         let mut rig = rig(&server).await;
         complete(rig.worker().final_delta().await);
         server.account(USER, |account| account.delete_folder(folder));
+        if loses_inbox {
+            server.account(USER, |account| account.delete_folder("INBOX"));
+        }
         add(&server, &["INBOX"], 50);
         let before = (rig.here().await, rig.there().await);
         let mut worker = rig.worker();
