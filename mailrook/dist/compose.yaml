@@ -1,4 +1,4 @@
-# A three-node test cluster on one machine; see docs/install.md for how to start it. In production, run one node on each of
+# A three-node test cluster on one machine; see docs/guides/operations/containers.md for how to start it. In production, run one node on each of
 # three machines: `docker compose up -d node1` on the first, and publish the same ports as node1 on all three.
 name: mailrook
 

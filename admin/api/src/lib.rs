@@ -1,9 +1,9 @@
 //! Admin API of a running server: request and reply types, and a client.
 //!
-//! The protocol is JSON over HTTP, as `docs/admin-api.md` describes. Its reference, [`openapi()`],
-//! is generated from these types, so their doc comments are written for users of the API. Each
-//! operation is declared once, in `commands.rs` or in the file of its group. Fields are only ever
-//! added.
+//! The protocol is JSON over HTTP, as `docs/reference/admin-api.md` describes. Its reference,
+//! [`openapi()`], is generated from these types, so their doc comments are written for users of the
+//! API. Each operation is declared once, in `commands.rs` or in the file of its group. Fields are
+//! only ever added.
 //!
 //! *Architecture Invariant:* this crate depends on neither the store nor the server, so admin tools
 //! do not have to build them.

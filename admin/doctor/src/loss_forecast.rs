@@ -50,7 +50,7 @@ pub(super) fn judge(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
         false => (
             Severity::Advice,
             "Surviving a failure requires three nodes and three replicas; the third node may be a \
-             witness: see docs/two-sites.md.",
+             witness: see docs/guides/cluster/two-sites.md.",
         ),
     };
     let mut nodes_by_mail: Vec<(String, Vec<&str>)> = Vec::new();
@@ -84,7 +84,7 @@ pub(super) fn judge(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
             notes.add(
                 severity,
                 format!("Losing {} stops {mail}.", impact.in_words()),
-                "No zone may hold a majority of a shard's working replicas. Add a node or a witness in a third zone: see docs/two-sites.md.",
+                "No zone may hold a majority of a shard's working replicas. Add a node or a witness in a third zone: see docs/guides/cluster/two-sites.md.",
             );
         }
     }

@@ -24,7 +24,7 @@ pub const CLOCK_OFF_MS: u64 = 2_000;
 const ARCHIVE_LAG_SECONDS: u64 = 300;
 
 /// Advice for a node that cannot reach any peer.
-pub const SEEDS_ADVICE: &str = "If all nodes have new addresses, list them as `seeds` under [cluster] and restart: see docs/renumbering.md.";
+pub const SEEDS_ADVICE: &str = "If all nodes have new addresses, list them as `seeds` under [cluster] and restart: see docs/guides/cluster/renumbering.md.";
 
 /// Findings that need an administrator; empty if all is well.
 pub fn problems(status: &ServerStatus) -> Vec<Finding> {
@@ -304,7 +304,7 @@ fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
         notes.add(
             Severity::Broken,
             format!("There is no leader for {}.", list_shards(&leaderless)),
-            "An election takes seconds. If this persists, fix the nodes, links and replicas that the other problems name, or see docs/repair.md.",
+            "An election takes seconds. If this persists, fix the nodes, links and replicas that the other problems name, or see docs/guides/cluster/repair.md.",
         );
     }
     loss_forecast::judge(notes, cluster);
@@ -353,7 +353,7 @@ fn judge_missing_replicas(notes: &mut FindingsBuilder, cluster: &ClusterStatus) 
         notes.add(
             Severity::Warning,
             found,
-            advice.unwrap_or("See docs/repair.md."),
+            advice.unwrap_or("See docs/guides/cluster/repair.md."),
         );
     }
 }

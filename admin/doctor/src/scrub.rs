@@ -20,7 +20,7 @@ pub(super) fn judge(notes: &mut FindingsBuilder, scrub: &ScrubStatus) {
         notes.add(
             Severity::Warning,
             describe(damage),
-            "Check the disk (dmesg, smartctl), and see docs/repair.md.",
+            "Check the disk (dmesg, smartctl), and see docs/guides/cluster/repair.md.",
         );
     }
     let overdue_after = (2 * scrub.every_seconds).max(OVERDUE_SECONDS_MIN);

@@ -51,7 +51,7 @@ pub(super) fn judge(
             "Check the terms of use of a list, and use a resolver of your own, such as unbound. \
              Then add a table `[[filter.list]]` to the configuration of each front node, for \
              example with `zone = \"zen.spamhaus.org\"` and `codes = [\"127.0.0.2=4.0\", \
-             \"127.0.0.3=3.0\", \"127.0.0.4=4.0\"]`, and restart the node. See docs/filtering.md.",
+             \"127.0.0.3=3.0\", \"127.0.0.4=4.0\"]`, and restart the node. See docs/guides/inbound/spam.md.",
         ),
     }
     notes.into_findings()

@@ -146,14 +146,14 @@ fn advice(status: &ServerStatus) -> Vec<Finding> {
         add(
             Subsystem::Replica,
             "All mail is stored on one node.",
-            "It takes three nodes to survive a failure: see docs/cluster.md.",
+            "It takes three nodes to survive a failure: see docs/start/three-nodes.md.",
         );
     }
     if status.backup.is_none() {
         add(
             Subsystem::Backup,
             "No backup is scheduled.",
-            "Set `to` and `recipients` under [backup] on every node: see docs/backup.md.",
+            "Set `to` and `recipients` under [backup] on every node: see docs/guides/operations/backup.md.",
         );
     }
     advice

@@ -17,8 +17,8 @@ const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 const URL_LEN_MAX: usize = 2_048;
 
 settings! {
-    /// Automatic [certificates](certificates.md) for all nodes (RFC 8555). ACME is disabled unless
-    /// this table is present.
+    /// Automatic [certificates](../guides/operations/certificates.md) for all nodes (RFC 8555).
+    /// ACME is disabled unless this table is present.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
     pub struct AcmeConfig for Optional("acme") {
         /// Accepts the CA's terms of service; must be `true`. Let's Encrypt publishes its terms at
@@ -40,8 +40,8 @@ settings! {
         names: Option<Vec<Domain>>, string_list(dns_name),
             default_is("the hostname and `web.mail_host`"),
             example(["mail.example.org", "imap.example.org"]);
-        /// Key ID for [external account binding](certificates.md#other-cas), which ZeroSSL and
-        /// Google require. Set together with `eab_key_file`.
+        /// Key ID for [external account binding](../guides/operations/certificates.md#other-cas),
+        /// which ZeroSSL and Google require. Set together with `eab_key_file`.
         #[serde(skip_serializing_if = "Option::is_none")]
         eab_key_id: Option<String>, single_line, example("kid-1");
         /// File with the Base64 HMAC key for external account binding.
@@ -52,7 +52,7 @@ settings! {
         profile: Option<String>, single_line, agree(Acme), default_is("chosen by the CA"),
             example("tlsserver");
         /// Keeps the private key across renewals, so that TLSA records for
-        /// [DANE](certificates.md#keys-and-dane) stay valid.
+        /// [DANE](../guides/operations/certificates.md#keys-and-dane) stay valid.
         reuse_key: bool = true, boolean, agree(Acme);
     }
 }

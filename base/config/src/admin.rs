@@ -27,11 +27,13 @@ settings! {
         /// [connection limits](#connections) apply.
         listen: Vec<ListenAddress> = [], listen_addresses;
         /// Addresses for the admin API and the console over TLS, for [administrators and
-        /// tokens](administrators.md); usually port 8443, as in `["10.0.0.1:8443"]`.
+        /// tokens](../guides/operations/administrators.md); usually port 8443, as in
+        /// `["10.0.0.1:8443"]`.
         listen_tls: Vec<ListenAddress> = [], listen_addresses;
         /// Address of the console, such as `"https://mail.example.org:8443"`. If set,
-        /// administrators can use [single sign-on](administrators.md#single-sign-on) through the
-        /// provider of `[oauth.webmail]`, which must then ask for their second factor.
+        /// administrators can use [single
+        /// sign-on](../guides/operations/administrators.md#single-sign-on) through the provider of
+        /// `[oauth.webmail]`, which must then ask for their second factor.
         single_sign_on_url: Option<String>, parsed_string(origin),
             shown("https://mail.example.org:8443");
     }

@@ -17,9 +17,9 @@ use super::{
 const S3: &str = "s3://";
 
 settings! {
-    /// Online [backups](backup.md): periodic snapshots, plus a continuous archive of changes that
-    /// lags by at most a minute. In a cluster, use the same settings on all store nodes; one of
-    /// them coordinates the backup.
+    /// Online [backups](../guides/operations/backup.md): periodic snapshots, plus a continuous
+    /// archive of changes that lags by at most a minute. In a cluster, use the same settings on all
+    /// store nodes; one of them coordinates the backup.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
     pub struct BackupConfig for Plain("backup") {
         /// Backup repository: a directory that all nodes can access, or `"s3://BUCKET/PREFIX"`.

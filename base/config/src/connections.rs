@@ -35,13 +35,13 @@ settings! {
         /// Time that a client has to log in.
         login_timeout: TimeSpan = "3m", span("10s", "1h");
         /// Grace period for open sessions at shutdown. The server waits longer for the [final
-        /// replies of remote hosts](queue.md#at-least-once).
+        /// replies of remote hosts](../guides/outbound/queue.md#at-least-once).
         drain_timeout: TimeSpan = "10s", span("0s", "1h");
         /// Networks exempt from the per-address and per-user limits, such as a webmail server. For
         /// failed logins, see `login.trusted`.
         exempt: Vec<NetworkSetting> = ["127.0.0.0/8", "::1/128"], networks, agree(Clients);
-        /// Networks of [load balancers](balancers.md), whose connections must begin with a PROXY
-        /// protocol header, version 1 or 2.
+        /// Networks of [load balancers](../guides/cluster/balancers.md), whose connections must
+        /// begin with a PROXY protocol header, version 1 or 2.
         proxies: Vec<NetworkSetting> = [], networks;
     }
 }
@@ -53,7 +53,7 @@ impl Default for ConnectionsConfig {
 }
 
 settings! {
-    /// Password [authentication](logins.md).
+    /// Password [authentication](../guides/accounts/logins.md).
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
     pub struct LoginConfig(connections: &ConnectionsConfig) for Plain("login") {
         /// Allows passwords without TLS. Applies only to loopback clients, and only if no other
@@ -69,9 +69,9 @@ settings! {
         #[serde(skip_serializing_if = "Option::is_none")]
         default_domain: Option<Domain>, parsed_string(hostname), agree(Clients),
             example("example.org");
-        /// Accounts that may [log in as any other user](logins.md#master-login) by IMAP, POP3 and
-        /// ManageSieve, with their own password. For tools such as imapsync; every such login is
-        /// logged.
+        /// Accounts that may [log in as any other user](../guides/accounts/logins.md#master-login)
+        /// by IMAP, POP3 and ManageSieve, with their own password. For tools such as imapsync;
+        /// every such login is logged.
         masters: Vec<Address> = [], string_list(ascii_address), agree(Clients);
         /// Time for which a verified password is cached, which avoids hashing it on every login.
         cache_lifetime: TimeSpan = "1h", span("0s", "7d");

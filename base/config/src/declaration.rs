@@ -164,7 +164,7 @@ pub(crate) trait Declared {
 /// Declares a table: a struct with one field per key, its `read` function, and [`Declared`].
 ///
 /// ```text
-/// /// Help, printed in example.toml and docs/configuration.md.
+/// /// Help, printed in example.toml and docs/reference/configuration.md.
 /// key: Type = DEFAULT, PARSER, OPTION, … => |default| COMPUTED_DEFAULT;
 /// ```
 ///

@@ -36,9 +36,9 @@ settings! {
         #[serde(skip_serializing_if = "Option::is_none")]
         trust_anchor: Option<PathBuf>, path, default_is("the root zone's keys"),
             example("/etc/mailrook/trust-anchor");
-        /// Up to 64 zones that are [not validated](outgoing.md#internal-names), including their
-        /// subdomains, such as `["corp.lan"]`. Use this for internal zones or a partner's broken
-        /// zone.
+        /// Up to 64 zones that are [not validated](../guides/outbound/routing.md#internal-names),
+        /// including their subdomains, such as `["corp.lan"]`. Use this for internal zones or a
+        /// partner's broken zone.
         insecure_zones: Vec<DnsName> = [], string_list(zone);
     }
 }

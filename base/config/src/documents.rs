@@ -1,5 +1,5 @@
-//! Generates `example.toml` and the key tables of `docs/configuration.md` from the declarations,
-//! and checks that the committed files are current.
+//! Generates `example.toml` and the key tables of `docs/reference/configuration.md` from the
+//! declarations, and checks that the committed files are current.
 
 use std::{collections::BTreeMap, env, fs, path::Path};
 
@@ -21,14 +21,16 @@ fn example_is_current() {
 
 #[test]
 fn reference_is_current() {
-    assert_current("../../docs/configuration.md", reference);
+    assert_current("../../docs/reference/configuration.md", reference);
 }
 
 #[test]
 fn plain_text_moves_links_to_the_end() {
     assert_eq!(
-        plain_text("The [scrub](repair.md#scrub) of `[store]`, [here](#store): `\"0s\"` or `at`."),
-        "The scrub of [store], here: \"0s\" or `at`. See docs/repair.md."
+        plain_text(
+            "The [scrub](../guides/cluster/repair.md#scrub) of `[store]`, [here](#store): `\"0s\"` or `at`."
+        ),
+        "The scrub of [store], here: \"0s\" or `at`. See docs/guides/cluster/repair.md."
     );
 }
 
@@ -112,7 +114,7 @@ fn plain_text(markdown: &str) -> String {
     while let Some((before, after)) = rest.split_once("](") {
         let (before, label) = before.rsplit_once('[').unwrap();
         let (target, after) = after.split_once(')').unwrap();
-        let page = format!("docs/{}", target.split('#').next().unwrap());
+        let page = target.split('#').next().unwrap().replace("../", "docs/");
         if !target.starts_with('#') && !pages.contains(&page) {
             pages.push(page);
         }

@@ -21,8 +21,8 @@ const LISTS_MAX: usize = 16;
 const POINTS_MAX: i32 = 1_000;
 
 settings! {
-    /// [Spam filter](filtering.md) for inbound mail. Each rule that matches adds points to the
-    /// message's score and is listed in the X-Spam-Status header.
+    /// [Spam filter](../guides/inbound/spam.md) for inbound mail. Each rule that matches adds
+    /// points to the message's score and is listed in the X-Spam-Status header.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
     pub struct SpamFilterConfig for Plain("filter") {
         /// Enables the built-in filter. If `false`, only the `[[hook]]` filters run.

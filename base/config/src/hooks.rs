@@ -18,7 +18,8 @@ use super::{
 const HOOKS_MAX: usize = 16;
 
 settings! {
-    /// [External filters](hooks.md), run in order; each sees the changes made by the previous one.
+    /// [External filters](../guides/inbound/milters.md), run in order; each sees the changes made
+    /// by the previous one.
     pub(super) struct HookKeys for Array("hook") {
         /// Protocol: `"milter"` is the filter protocol of Postfix and Sendmail; `"rspamd"` uses
         /// HTTP to rspamd's normal worker.

@@ -15,8 +15,8 @@ use super::{
 const FILTER_BYTES_MAX: usize = 4_096;
 
 settings! {
-    /// Accounts, groups and passwords from an [LDAP](ldap.md) server or Active Directory. Disabled
-    /// unless this table is present.
+    /// Accounts, groups and passwords from an [LDAP](../guides/accounts/ldap.md) server or Active
+    /// Directory. Disabled unless this table is present.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
     pub struct LdapConfig for Optional("ldap") {
         /// Servers with the same data, in order of preference, as `ldaps://HOST[:PORT]` or
@@ -48,9 +48,9 @@ settings! {
         timeout: TimeSpan = "5s", span("1s", "1m");
         /// Interval between syncs.
         sync_interval: TimeSpan = "10m", span("1s", "1d"), agree(Clients);
-        /// A sync [holds back](ldap.md#protection-against-mistakes) the loss of more than this
-        /// percentage of the synced accounts, groups, main addresses or aliases. Users who are
-        /// disabled in LDAP do not count. `100` turns the check off.
+        /// A sync [holds back](../guides/accounts/ldap.md#protection-against-mistakes) the loss of
+        /// more than this percentage of the synced accounts, groups, main addresses or aliases.
+        /// Users who are disabled in LDAP do not count. `100` turns the check off.
         disable_percent_max: u64 = 10, number(0, 100), agree(Clients);
         /// Domain used to form an address for groups that have none in LDAP. Without it, such
         /// groups get no address.
@@ -61,11 +61,11 @@ settings! {
         password_cache_lifetime: TimeSpan = "5m", span("0s", "1d"), agree(Clients);
         // Covers a long weekend, plus a few days since the user's last login.
         /// Time for which the last accepted password works while no server answers. `"0s"` disables
-        /// this [fallback](ldap-logins.md#outages).
+        /// this [fallback](../guides/accounts/ldap-logins.md#outages).
         outage_password_lifetime: TimeSpan = "7d", span("0s", "90d"), agree(Clients);
-        /// Protection against [lockouts](ldap-logins.md): maximum number of consecutive wrong
-        /// passwords that the cluster sends to LDAP for one account; `0` for no limit. Keep it at
-        /// least two below the server's lockout threshold.
+        /// Protection against [lockouts](../guides/accounts/ldap-logins.md): maximum number of
+        /// consecutive wrong passwords that the cluster sends to LDAP for one account; `0` for no
+        /// limit. Keep it at least two below the server's lockout threshold.
         failed_binds_max: u64, number(0, 1_000), agree(Clients),
             default_is("`0` for `openldap`, otherwise `4`"), shown(0)
             => |_| if preset == LdapPreset::OpenLdap { 0 } else { 4 };
@@ -108,11 +108,12 @@ settings! {
         member_attributes: Vec<String>, one_or_more(attribute), agree(Clients),
             default_is("by preset"), shown((LdapPreset::OpenLdap.defaults().members))
             => |_| strings(preset.defaults().members);
-        /// Filter that selects the entries below `base_dn` that get their groups' mail at a
-        /// [remote address](ldap.md#external-members). If it is empty, no group has such members.
+        /// Filter that selects the entries below `base_dn` that get their groups' mail at a [remote
+        /// address](../guides/accounts/ldap.md#external-members). If it is empty, no group has such
+        /// members.
         contact_filter: String = "", parsed_string(optional_filter), agree(Clients);
-        /// Attributes of a group that [restrict its senders](ldap.md#sender-restrictions), such as
-        /// `authOrig`.
+        /// Attributes of a group that [restrict its
+        /// senders](../guides/accounts/ldap.md#sender-restrictions), such as `authOrig`.
         sender_attributes: Vec<String> = [], one_or_more(attribute), agree(Clients);
         /// Report each group with members who get no mail as a problem of the sync.
         report_missing_members: bool = true, boolean;

@@ -190,14 +190,15 @@ settings! {
         /// Fully qualified domain name of this server, used in greetings and as the HELO name.
         hostname: Option<Domain>, value::parsed_string(value::hostname),
             default_is("the system's hostname, if fully qualified"), shown("mail.example.org");
-        /// The [data directory](data.md).
+        /// The [data directory](../guides/operations/disks.md).
         data_dir: PathBuf = (DEFAULT_DATA_DIR), value::path;
         /// User to switch to after binding the ports, when started as root. Without it, the server
         /// refuses to run as root.
         user: Option<String>, value::string, shown("mailrook");
-        /// [Roles](cluster.md#nodes-without-a-store) of this node: `"front"` accepts mail (SMTP,
-        /// submission, LMTP), `"proxy"` serves mail clients (IMAP, POP3, ManageSieve), `"store"`
-        /// holds replicas. A node without `"store"` must join a cluster that has store nodes.
+        /// [Roles](../guides/cluster/nodes.md#nodes-without-a-store) of this node: `"front"`
+        /// accepts mail (SMTP, submission, LMTP), `"proxy"` serves mail clients (IMAP, POP3,
+        /// ManageSieve), `"store"` holds replicas. A node without `"store"` must join a cluster
+        /// that has store nodes.
         roles: Option<Vec<NodeRole>>, value::roles, shown((NodeRole::ALL.map(NodeRole::name))),
             default_is("all three; on a witness, `[\"store\"]`");
     }

@@ -17,7 +17,7 @@ const MANAGESIEVE_PORT: u16 = 4190;
 
 settings! {
     /// Listen addresses of the services; an empty list disables the service. Services of
-    /// [roles](ports.md) that the node lacks are disabled by default.
+    /// [roles](../reference/ports.md) that the node lacks are disabled by default.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
     pub struct ListenConfig(roles: &[NodeRole], orders_certificates: bool) for Plain("listen") {
         /// Inbound mail from remote MTAs.
@@ -45,16 +45,19 @@ settings! {
         pop3s: Vec<ListenAddress> = ["*:995"], listen_addresses
             => |default| if_served("pop3s", roles, default);
         // The default depends on other tables: see `default_managesieve`.
-        /// [ManageSieve](managesieve.md) with STARTTLS, for mail clients that edit Sieve scripts.
-        /// If another program is listening on `*:4190`, the server starts without ManageSieve.
+        /// [ManageSieve](../guides/inbound/sieve.md) with STARTTLS, for mail clients that edit
+        /// Sieve scripts. If another program is listening on `*:4190`, the server starts without
+        /// ManageSieve.
         managesieve: Vec<ListenAddress>, listen_addresses, shown(["*:4190"]),
             default_is("`[\"*:4190\"]`; `[]` if `imap` is changed or `login.plaintext` is set");
-        /// [Health checks and metrics](monitoring.md): `/livez`, `/readyz` and `/metrics`.
+        /// [Health checks and metrics](../guides/operations/monitoring.md): `/livez`, `/readyz` and
+        /// `/metrics`.
         http: Vec<ListenAddress> = ["127.0.0.1:8025"], listen_addresses
             => |default| if_served("http", roles, default);
         // Disabled by default, because many hosts already run a web server.
-        /// Public HTTPS site, usually `["*:443"]`: [webmail](webmail.md), [JMAP](jmap.md), [client
-        /// autoconfiguration](mail-programs.md) and MTA-STS policies.
+        /// Public HTTPS site, usually `["*:443"]`: [webmail](../guides/operations/webmail.md),
+        /// [JMAP](../reference/jmap.md), [client
+        /// autoconfiguration](../guides/accounts/mail-clients.md) and MTA-STS policies.
         https: Vec<ListenAddress> = [], listen_addresses;
         /// ACME HTTP-01 challenges, which CAs send to port 80. Browsers are redirected to `https`.
         acme: Vec<ListenAddress> = [], listen_addresses,
@@ -71,9 +74,10 @@ pub struct TlsConfig {
 }
 
 settings! {
-    /// Certificate files. Repeat the table for more [certificates](certificates.md); they are
-    /// selected by SNI and take precedence over ACME certificates. The server's user must be able
-    /// to read them, but certbot's directories are accessible to root only.
+    /// Certificate files. Repeat the table for more
+    /// [certificates](../guides/operations/certificates.md); they are selected by SNI and take
+    /// precedence over ACME certificates. The server's user must be able to read them, but
+    /// certbot's directories are accessible to root only.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
     pub struct CertificateConfig for Array("tls.certificate") {
         /// PEM file with the certificate and its chain, leaf first.

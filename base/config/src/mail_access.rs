@@ -28,8 +28,8 @@ settings! {
         #[serde(skip_serializing_if = "Option::is_none")]
         comment: Option<String>, single_line, agree(Proxy),
             example("Questions? Room 5, or phone 123");
-        /// Capabilities to [hide](client-workarounds.md) from all clients, or with `for` from the
-        /// client that gives this name in its ID command.
+        /// Capabilities to [hide](../guides/accounts/mail-clients.md) from all clients, or with
+        /// `for` from the client that gives this name in its ID command.
         hidden_capabilities: Vec<HiddenExtension<String>>, string_list(HiddenExtension::parse_imap),
             reloadable, agree(Proxy), example(["NOTIFY", "QRESYNC for Example Mail"]);
     }

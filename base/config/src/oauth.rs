@@ -13,8 +13,9 @@ use super::{
 };
 
 settings! {
-    /// Authentication with [tokens](oauth.md) from your identity provider, in addition to
-    /// passwords: OAUTHBEARER and XOAUTH2, over TLS. Disabled unless this table is present.
+    /// Authentication with [tokens](../guides/accounts/oauth.md) from your identity provider, in
+    /// addition to passwords: OAUTHBEARER and XOAUTH2, over TLS. Disabled unless this table is
+    /// present.
     pub(super) struct OauthKeys for Optional("oauth") {
         /// Issuer, exactly as in the `iss` claim. Clients are referred to its
         /// `/.well-known/openid-configuration`.
@@ -34,8 +35,8 @@ settings! {
         required_claims: Option<Vec<String>>, string_list(required_claim), agree(Clients),
             example(["hd=example.org"]);
         /// Claim with the user's permanent ID, to which accounts are
-        /// [bound](single-sign-on.md#subject-binding). If set, every token must have it, with the
-        /// same value in ID tokens and access tokens.
+        /// [bound](../guides/accounts/single-sign-on.md#subject-binding). If set, every token must
+        /// have it, with the same value in ID tokens and access tokens.
         subject_claim: Option<String>, single_line, agree(Clients),
             default_is("`sub`, bound separately for each kind of token"), example("sub");
         /// Accepts tokens that look like ID tokens, which are normally refused. Dex needs this,
@@ -173,8 +174,8 @@ impl OauthConfig {
 }
 
 settings! {
-    /// [Single sign-on](single-sign-on.md) for the webmail by OpenID Connect, with the provider in
-    /// `[oauth]`. Disabled unless this table is present.
+    /// [Single sign-on](../guides/accounts/single-sign-on.md) for the webmail by OpenID Connect,
+    /// with the provider in `[oauth]`. Disabled unless this table is present.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
     pub struct WebmailSignOnConfig for Optional("oauth.webmail") {
         /// Client ID of the webmail at the provider.

@@ -25,7 +25,7 @@ const SUBMISSIONS_PORT: u16 = 465;
 const ROUTES_MAX: usize = 10_000;
 
 settings! {
-    /// [Outbound delivery](outgoing.md) to remote hosts.
+    /// [Outbound delivery](../guides/outbound/routing.md) to remote hosts.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
     pub struct OutgoingConfig for Plain("outgoing") {
         /// Enables outbound delivery. If `false`, mail stays in the queue until delivery is enabled
@@ -42,9 +42,9 @@ settings! {
         /// Time in the queue after which the sender gets a delay DSN. With `"0s"`, only senders who
         /// request one get it.
         delay_notice_after: TimeSpan = "4h", span("0s", "30d"), agree(Front);
-        /// Limit on the cluster's mail that is [held as undeliverable](custody.md). Above it, mail
-        /// that passed neither SPF nor DKIM expires early, and then new mail for the failing
-        /// addresses is deferred.
+        /// Limit on the cluster's mail that is [held as
+        /// undeliverable](../guides/outbound/queue.md). Above it, mail that passed neither SPF nor
+        /// DKIM expires early, and then new mail for the failing addresses is deferred.
         undeliverable_size_max: ByteSize = "1GB", size("1MB", "1TB"), agree(Store);
         /// Maximum total outbound connections from this node.
         connections_max: u64 = 200, number(1, 100_000);

@@ -26,9 +26,9 @@ pub const DEFAULT_SPOOL: &str = "/var/spool/mailrook";
 
 settings! {
     /// Relaying without authentication, on port 25 and the submission ports, for
-    /// [devices](devices.md) and applications that cannot log in, such as scanners. Beware of load
-    /// balancers and NAT in front of this server: all clients behind them appear to come from their
-    /// address. The first table that matches the client applies.
+    /// [devices](../guides/outbound/devices.md) and applications that cannot log in, such as
+    /// scanners. Beware of load balancers and NAT in front of this server: all clients behind them
+    /// appear to come from their address. The first table that matches the client applies.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
     pub struct RelayConfig for Array("relay") {
         /// Networks of the devices. Ranges that would create an open relay, such as `"0.0.0.0/0"`,

@@ -9,8 +9,8 @@ use super::{
 };
 
 settings! {
-    /// Daily [reports](reports.md) to the domains that request them: DMARC aggregate reports, and
-    /// TLS reports (see `outgoing.tls_reports`).
+    /// Daily [reports](../guides/outbound/reports.md) to the domains that request them: DMARC
+    /// aggregate reports, and TLS reports (see `outgoing.tls_reports`).
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
     pub struct ReportsConfig for Plain("reports") {
         /// Sender address of the reports; none are sent without it. Its domain needs SPF or DKIM,

@@ -9,9 +9,9 @@ use super::{
 };
 
 settings! {
-    /// Users' [mail filters](sieve.md) (Sieve), vacation replies and forwarding. The limits for one
-    /// script or message default to those of Dovecot's Pigeonhole, so that its scripts keep
-    /// working.
+    /// Users' [mail filters](../guides/inbound/sieve.md) (Sieve), vacation replies and forwarding.
+    /// The limits for one script or message default to those of Dovecot's Pigeonhole, so that its
+    /// scripts keep working.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
     pub struct SieveConfig for Plain("sieve") {
         /// Maximum size of a user's script.

@@ -24,8 +24,8 @@ settings! {
         /// `"normalise"` converts it to CRLF. Mail from users and devices is always normalised.
         bare_newlines: BareNewlineConfig = "refuse", choice(BARE_NEWLINES),
             reloadable, agree(Front);
-        /// EHLO keywords to [hide](client-workarounds.md) from all SMTP clients, or with `for` from
-        /// an address or network.
+        /// EHLO keywords to [hide](../guides/accounts/mail-clients.md) from all SMTP clients, or
+        /// with `for` from an address or network.
         hidden_extensions: Vec<HiddenExtension<IpNetwork>>, string_list(HiddenExtension::parse_smtp),
             reloadable, agree(Front), example(["LIMITS", "CHUNKING for 192.0.2.0/24"]);
         /// Memory for messages being received, shared by all sessions; when it is used up, further

@@ -22,11 +22,13 @@ settings! {
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
     pub struct StoreConfig for Plain("store") {
         /// Creates a store if `data_dir` has none. If `data_dir` is on [a dedicated
-        /// disk](data.md#a-dedicated-disk), set this to `false` after setup, so that the server
-        /// fails to start instead of starting empty when the disk is not mounted.
+        /// disk](../guides/operations/disks.md#a-dedicated-disk), set this to `false` after setup,
+        /// so that the server fails to start instead of starting empty when the disk is not
+        /// mounted.
         create: bool = true, boolean;
         /// Initial number of shards that accounts are spread over. Read only when the data
-        /// directory is created; a cluster can [add shards](cluster.md#shards) later.
+        /// directory is created; a cluster can [add shards](../guides/cluster/nodes.md#shards)
+        /// later.
         shards: u64 = 8, number(1, SHARDS_MAX.into()), on_creation;
         /// Size of the read cache.
         block_cache: ByteSize = "128MiB", size("8MiB", "1TiB");
@@ -37,19 +39,21 @@ settings! {
         /// Size of the Raft log on disk above which its oldest files are deleted.
         log_max: ByteSize = "1GiB", size("64MiB", "100TiB");
         /// Maximum bytes per second that this node sends and receives for new or long-absent
-        /// replicas that are [catching up](cluster.md#catching-up).
+        /// replicas that are [catching up](../guides/cluster/nodes.md#catching-up).
         catch_up_rate_max: ByteSize = "64MiB", rate("1MiB", "1TiB");
         /// Free disk space below which no new data is accepted, and mail is
-        /// [deferred](data.md#when-the-disk-is-full).
+        /// [deferred](../guides/operations/disks.md#when-the-disk-is-full).
         disk_reserve: ByteSize = "512MiB", size("0B", "100TiB");
-        /// Maximum bytes per second that [garbage collection](data.md#deleted-mail) writes.
+        /// Maximum bytes per second that [garbage
+        /// collection](../guides/operations/disks.md#deleted-mail) writes.
         gc_rate_max: ByteSize = "32MiB", rate("1MiB", "1TiB");
-        /// Deadline for erasing [deleted mail](data.md#deleted-mail) from the data files.
+        /// Deadline for erasing [deleted mail](../guides/operations/disks.md#deleted-mail) from the
+        /// data files.
         erase_within: TimeSpan = "30d", span("1h", "3650d");
         // Between Ceph's interval (a week) and ZFS's (a month).
-        /// Interval between [scrubs](repair.md#the-scrub) of each replica, which read all stored
-        /// data to find and repair corruption. With `"0s"`, only `mailrook cluster scrub` starts
-        /// one.
+        /// Interval between [scrubs](../guides/cluster/repair.md#the-scrub) of each replica, which
+        /// read all stored data to find and repair corruption. With `"0s"`, only `mailrook cluster
+        /// scrub` starts one.
         scrub_every: TimeSpan = "14d", span("0s", "365d");
         // 12 TB within the default interval.
         /// Maximum bytes per second that the scrub reads on this node. `"0B"` means no limit.
@@ -58,8 +62,8 @@ settings! {
 }
 
 settings! {
-    /// Replication across the nodes of a [cluster](cluster.md). With `listen`, initialise a new
-    /// data directory with `mailrook cluster init` or `mailrook node join`.
+    /// Replication across the nodes of a [cluster](../guides/cluster/nodes.md). With `listen`,
+    /// initialise a new data directory with `mailrook cluster init` or `mailrook node join`.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
     pub struct ClusterConfig(hostname: &Domain) for Plain("cluster") {
         /// Name of this node, unique in the cluster.
@@ -73,7 +77,7 @@ settings! {
             default_is("the first address in `listen`, or the hostname with that port")
             => |_| default_advertise(&listen, hostname);
         /// Addresses at which to look for unreachable nodes, such as `["10.1.0.1:7424"]`. Needed
-        /// only when [all nodes change address](renumbering.md) at once.
+        /// only when [all nodes change address](../guides/cluster/renumbering.md) at once.
         seeds: Vec<String> = [], string_list(seed);
         /// [Settings that must agree](#settings-that-must-agree) but differ on this node on
         /// purpose, so that `status` does not warn about them, such as `["outgoing.retry",
@@ -82,14 +86,15 @@ settings! {
         /// Failure domain of this node, such as a rack or a site: up to 63 ASCII letters, digits
         /// and `._/-`. Replicas are spread across zones.
         zone: String = "", string;
-        /// Makes this node a [witness](two-sites.md#the-witness) at a third site: it votes and
-        /// holds replicas, but serves no clients and transfers leadership away immediately. `roles`
-        /// then defaults to `["store"]`.
+        /// Makes this node a [witness](../guides/cluster/two-sites.md#the-witness) at a third site:
+        /// it votes and holds replicas, but serves no clients and transfers leadership away
+        /// immediately. `roles` then defaults to `["store"]`.
         witness: bool = false, boolean;
         /// Time for which a stopping node keeps serving after `/readyz` starts to fail and
         /// leadership has been transferred. Set it above the time that a [load
-        /// balancer](balancers.md#on-each-node) or [keepalived](one-address.md#virtual-ip-address)
-        /// needs to detect the failing check, for example to `"5s"`.
+        /// balancer](../guides/cluster/balancers.md#on-each-node) or
+        /// [keepalived](../guides/cluster/client-failover.md#virtual-ip-address) needs to detect
+        /// the failing check, for example to `"5s"`.
         stop_pause: TimeSpan = "0s", span("0s", "10m");
     }
 }

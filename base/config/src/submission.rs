@@ -8,7 +8,7 @@ use super::{
 };
 
 settings! {
-    /// [Mail submission](sending.md) by users.
+    /// [Mail submission](../guides/outbound/submission.md) by users.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
     pub struct SubmissionConfig for Plain("submission") {
         /// Addresses that users may put in the From and Sender headers: only their `"own"`, or
@@ -17,7 +17,7 @@ settings! {
         // More than a person writes and enough for an online shop; spam runs send tens of thousands.
         /// Maximum messages per user and hour, cluster-wide; 0 means no limit. The rate limits cap
         /// the spam that can be sent with a stolen password; raise them for applications that send
-        /// in bulk. [`mailrook sending limits`](incidents.md#limits) overrides them.
+        /// in bulk. [`mailrook sending limits`](../guides/outbound/abuse.md#limits) overrides them.
         messages_per_hour: u64 = 1000, number(0, 1_000_000_000), reloadable, agree(Front);
         /// Maximum total recipients per user and hour, cluster-wide; 0 means no limit.
         recipients_per_hour: u64 = 10000, number(0, 1_000_000_000), reloadable, agree(Front);

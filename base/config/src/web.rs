@@ -10,8 +10,8 @@ use super::{
 };
 
 settings! {
-    /// [Mail client autoconfiguration](mail-programs.md) and MTA-STS policies, served on
-    /// `listen.https`.
+    /// [Mail client autoconfiguration](../guides/accounts/mail-clients.md) and MTA-STS policies,
+    /// served on `listen.https`.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
     pub struct WebConfig for Plain("web") {
         /// Host name that mail clients connect to, such as one that resolves to all nodes.
@@ -21,13 +21,13 @@ settings! {
         /// Mode of the MTA-STS policy for the hosted domains, which asks senders to use verified
         /// TLS. With `"testing"`, senders report failures but still deliver.
         mta_sts: MtaStsConfig = "testing", choice(MTA_STS_MODES), reloadable, agree(Web);
-        /// Lets users [list and search](principals.md) the accounts and groups of their own domain,
-        /// in the webmail and over JMAP. Set it to `false` if unrelated users share a domain, as at
-        /// a mail provider.
+        /// Lets users [list and search](../reference/contacts.md) the accounts and groups of their
+        /// own domain, in the webmail and over JMAP. Set it to `false` if unrelated users share a
+        /// domain, as at a mail provider.
         directory_lookup: bool = true, boolean, reloadable, agree(Web);
         // A user's share holds eight requests of the maximum size, and two at the minimum.
-        /// [Memory for JMAP requests and responses](jmap.md#memory) in transit, of which one user
-        /// may use an eighth; when it is used up, clients are told to retry.
+        /// [Memory for JMAP requests and responses](../reference/jmap.md#memory) in transit, of
+        /// which one user may use an eighth; when it is used up, clients are told to retry.
         memory_max: ByteSize = "640MB", size("160MB", "1TB");
     }
 }

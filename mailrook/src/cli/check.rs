@@ -12,7 +12,7 @@ use super::{CliError, Context};
 use crate::tls;
 
 /// Hint for files that the server's user cannot read, such as certbot's.
-const HELP: &str = "see docs/certificates.md";
+const HELP: &str = "see docs/guides/operations/certificates.md";
 
 /// Warning for root if neither the configuration nor the data directory's owner names a user.
 const NO_USER: &str = "`user` is not set, so the server refuses to start as root; set it, unless \

@@ -288,13 +288,13 @@ fn account_option_has_one_placeholder() {
 
 #[test]
 fn command_reference_is_current() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/commands.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/commands.md");
     let reference = syntax::reference(Cli::command());
     if env::var_os("MAILROOK_UPDATE_COMMANDS").is_some() {
         fs::write(path, &reference).unwrap();
     }
     assert!(
         fs::read_to_string(path).is_ok_and(|stored| stored == reference),
-        "docs/commands.md is out of date: run this test with MAILROOK_UPDATE_COMMANDS=1"
+        "docs/reference/commands.md is out of date: run this test with MAILROOK_UPDATE_COMMANDS=1"
     );
 }

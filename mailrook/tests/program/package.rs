@@ -165,7 +165,7 @@ fn dashboard_queries_parse_and_use_existing_metrics() {
     let machines = start_server();
     let (_, served) = http(machines.nodes[0].port("http"), "/metrics");
     // Some metrics exist only in a cluster, or with backups.
-    let documented = fs::read_to_string("../docs/metrics.md").unwrap();
+    let documented = fs::read_to_string("../docs/reference/metrics.md").unwrap();
     let words = dashboard.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     for metric in words.filter(|word| word.starts_with("mailrook_")) {
         let is_served = served.contains(&format!("# TYPE {metric} "));

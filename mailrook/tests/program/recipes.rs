@@ -1,5 +1,6 @@
-//! Runs `docs/recipes.md` word for word on three nodes. Each command and each client uses the next
-//! node, without waiting, so every check also shows that a change holds elsewhere at once.
+//! Runs `docs/guides/operations/recipes.md` word for word on three nodes. Each command and each
+//! client uses the next node, without waiting, so every check also shows that a change holds
+//! elsewhere at once.
 
 use std::{cell::Cell, collections::VecDeque, fs, process::Command};
 
@@ -11,7 +12,7 @@ use crate::{
     harness::{Session, failing_dns, files_below, outcome},
 };
 
-const PAGE: &str = include_str!("../../../docs/recipes.md");
+const PAGE: &str = include_str!("../../../docs/guides/operations/recipes.md");
 const PASSWORD: &str = "correct horse";
 const ALICE: &str = "alice@example.org";
 const BOB: &str = "bob@example.org";

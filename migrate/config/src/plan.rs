@@ -15,7 +15,7 @@ use toml::{Table, Value};
 use crate::{Note, Site, Translation, alias_commands, config_dir::Setting};
 
 /// Advice for Dovecot's LDAP databases and Postfix's LDAP tables.
-pub(crate) const USE_LDAP: &str = "configure [ldap], which syncs accounts, aliases and groups, and checks passwords: see docs/ldap.md";
+pub(crate) const USE_LDAP: &str = "configure [ldap], which syncs accounts, aliases and groups, and checks passwords: see docs/guides/accounts/ldap.md";
 
 /// Maximum number of alias domains of one domain: the directory's `DOMAIN_ALIASES_MAX`. A test in
 /// `mailrook/tests/program/migrate_config.rs` compares the two.

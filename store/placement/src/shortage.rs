@@ -93,10 +93,13 @@ fn lost_quorum(cluster: &ClusterIndex<'_>, group: &PlacementGroup) -> Shortage {
     }
     let intact = intact_replicas(cluster, group);
     advice += &match intact.is_empty() {
-        true => " If all replicas are lost, restore a backup: see docs/backup.md.".to_owned(),
+        true => {
+            " If all replicas are lost, restore a backup: see docs/guides/operations/backup.md."
+                .to_owned()
+        }
         false => format!(
             " If those replicas are permanently lost, use `mailrook cluster recover` with an \
-             intact one, on {}: see docs/repair.md.",
+             intact one, on {}: see docs/guides/cluster/repair.md.",
             names(&intact)
         ),
     };
@@ -148,7 +151,9 @@ fn replica_shortage(
         return Some(shortage(
             format!("the tables on {name} have failed"),
             match sources.is_empty() {
-                true => "No intact replica is available: see docs/repair.md.".to_owned(),
+                true => {
+                    "No intact replica is available: see docs/guides/cluster/repair.md.".to_owned()
+                }
                 false => format!("Keep {sources} running as the source for the repair."),
             },
         ));

@@ -1,4 +1,4 @@
-//! Mailrook in front of Dovecot, set up as docs/backends.md says.
+//! Mailrook in front of Dovecot, set up as docs/guides/migration/backends.md says.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 

@@ -5,7 +5,7 @@ use std::{env, fs, path::Path};
 use super::document::UPDATE_COMMAND;
 use crate::{OPERATIONS, Permission};
 
-const FILE: &str = "docs/roles.md";
+const FILE: &str = "docs/reference/roles.md";
 
 /// First cell of each generated row, and the permission whose operations the row lists.
 const ROWS: [(&str, Permission); 4] = [

@@ -1,4 +1,4 @@
-//! Generator of the command reference, `docs/commands.md`.
+//! Generator of the command reference, `docs/reference/commands.md`.
 
 use clap::{Arg, Command};
 

@@ -4,7 +4,7 @@
 //! Control of an address gives its own privileges (`privileges`), the mail that is routed to it
 //! (`privileged_mail`), and the accounts that it is a delegate of, with all that they reach. Mail and
 //! single mailboxes that another domain hands over do not count, or that domain could make any account
-//! unmanageable. `docs/roles.md` lists these exceptions.
+//! unmanageable. `docs/reference/roles.md` lists these exceptions.
 
 use std::{collections::HashSet, fmt};
 

@@ -47,8 +47,9 @@ pub(super) fn translate(settings: &mut Settings, plan: &mut Plan) {
                 plan.note(about, reason);
             }
             _ => {
-                let reason =
-                    format!("no equivalent of the namespace {prefix:?}: see docs/namespaces.md");
+                let reason = format!(
+                    "no equivalent of the namespace {prefix:?}: see docs/guides/accounts/namespaces.md"
+                );
                 plan.note(about, reason);
             }
         }

@@ -1,4 +1,4 @@
-//! Remedies in docs/moving-from-dovecot.md.
+//! Remedies in docs/guides/migration/sources.md.
 
 use std::{fs, process::Command};
 

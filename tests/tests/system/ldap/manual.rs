@@ -88,7 +88,7 @@ fn openldap_guide_works_as_written() {
         ("ldapi:///", &*slapd.ldapi_url()),
         (" -W ", &*format!(" -w {} ", slapd.tools().password)),
     ];
-    let page = include_str!("../../../../docs/ldap-openldap.md");
+    let page = include_str!("../../../../docs/guides/accounts/ldap-servers.md");
     let manual = follow(page, slapd.tools(), &server, "");
 
     let site = &manual.site;

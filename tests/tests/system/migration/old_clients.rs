@@ -1,5 +1,5 @@
 //! Mail clients that last spoke to the old server continue at Mailrook, with their state and their
-//! passwords. The commands are those of docs/moving-in.md.
+//! passwords. The commands are those of docs/guides/migration/migrate.md.
 
 use std::collections::BTreeSet;
 use std::fs;

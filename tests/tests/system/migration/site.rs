@@ -1,4 +1,4 @@
-//! Mailrook in front of an old server, set up as docs/moving-in.md says.
+//! Mailrook in front of an old server, set up as docs/guides/migration/migrate.md says.
 
 use std::fs;
 use std::io::Write;

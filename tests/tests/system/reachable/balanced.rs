@@ -35,7 +35,10 @@ per_user_max = 12
 trusted = [\"10.86.0.0/24\"]
 ";
 /// The manual's page with the configurations.
-const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/balancers.md");
+const MANUAL: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../docs/guides/cluster/balancers.md"
+);
 /// Time for new clients to leave a node, on a busy machine. A node that is cut off says so after five seconds.
 const LEFT_WITHIN: Duration = Duration::from_secs(60);
 /// Number of new connections in a row that must lead elsewhere.

@@ -164,7 +164,7 @@ export interface SieveScript {
   isActive: boolean;
 }
 
-/** Mailrook's extension; see docs/jmap.md. */
+/** Mailrook's extension; see docs/reference/jmap.md. */
 export interface Forwarding {
   targets: string[];
   /** Former addresses of target accounts that were removed. Nodes of older releases omit it. */

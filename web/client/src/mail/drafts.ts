@@ -280,7 +280,7 @@ function bodyOf({ text }: Draft, sent: SentText): object {
   }
   const lines = text.endsWith("\n") ? text : `${text}\n`;
   const flowed = toFlowed(lines);
-  // Mailrook accepts parameters in `type`; see docs/jmap.md.
+  // Mailrook accepts parameters in `type`; see docs/reference/jmap.md.
   const type = flowed ? "text/plain; format=flowed" : "text/plain";
   return { textBody: [{ partId: "text", type }], bodyValues: { text: { value: withCrlf(flowed ?? lines) } } };
 }

@@ -148,7 +148,7 @@ class Query {
       case "body":
         return { [operator]: phrase(value) };
       case "filename":
-        // An extension of Mailrook; see docs/jmap.md.
+        // An extension of Mailrook; see docs/reference/jmap.md.
         return { attachmentName: phrase(value.replace(/^\*+(?=.)/, "")) };
       case "has":
         return /^(attachment|anhang)s?$/.test(lower) ? { hasAttachment: true } : null;

@@ -1,4 +1,4 @@
-/** The tasks of `docs/recipes.md` in the console, by their headings. Later tasks build on earlier ones. */
+/** The tasks of `docs/guides/operations/recipes.md` in the console, by their headings. Later tasks build on earlier ones. */
 import assert from "node:assert/strict";
 import { ALICE, BOB, DAVE, eventually, type Task } from "./console-site.ts";
 

@@ -1,5 +1,5 @@
 //! JMAP for Sieve scripts (RFC 9661) and the vacation response (RFC 8621 §8), and Mailrook's own
-//! capability for forwarding and for applying a script to a mailbox (`docs/jmap.md`).
+//! capability for forwarding and for applying a script to a mailbox (`docs/reference/jmap.md`).
 //!
 //! [`SieveMethods`] implements the methods over [`SieveStore`], which validates and stores
 //! everything. [`ScriptBlobs`] makes the scripts' texts readable as blobs.

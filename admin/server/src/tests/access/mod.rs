@@ -314,7 +314,7 @@ async fn routes_outside_the_operation_table_check_the_role() {
 
 #[test]
 fn manual_lists_the_operations_of_each_role() {
-    let manual = include_str!("../../../../../docs/roles.md");
+    let manual = include_str!("../../../../../docs/reference/roles.md");
     let listed = |rows: &[&str]| {
         let is_wanted = |line: &&str| {
             rows.iter()

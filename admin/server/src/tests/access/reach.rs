@@ -342,7 +342,7 @@ async fn redirect_to_another_domain_is_denied_whether_or_not_the_address_exists(
 async fn domain_pattern_keeps_other_customers_from_an_alias() {
     let site = Box::pin(Site::new()).await;
     let recipe = "mailrook alias senders all@example.org @example.org\n";
-    assert!(include_str!("../../../../../docs/recipes.md").contains(recipe));
+    assert!(include_str!("../../../../../docs/guides/operations/recipes.md").contains(recipe));
     let senders = json!({"alias": "list@own.test", "senders": ["@own.test"]});
     site.run("rule/alias-senders", senders).await;
     for (user, is_permitted) in [(USER, true), ("user@other.test", false)] {

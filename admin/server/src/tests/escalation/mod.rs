@@ -1,5 +1,5 @@
 //! Generated test for privilege escalation: whatever a lesser role does, it reaches nothing outside
-//! the scope that `docs/roles.md` gives it, and undoes nothing of the site's.
+//! the scope that `docs/reference/roles.md` gives it, and undoes nothing of the site's.
 //!
 //! `generator` builds a site from a seed and plays `scenarios` on it, with ordinary operands and
 //! with hostile ones. After each step, `oracle` compares two `snapshot`s of the site, judges them by

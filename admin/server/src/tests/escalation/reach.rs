@@ -2,7 +2,7 @@
 //!
 //! The server searches backwards from an address, through its records. The model follows mail
 //! forwards from its sources with the resolver that deliveries use, and then adds the rights that a
-//! login gets. It leaves out only what `docs/roles.md` lists as exceptions.
+//! login gets. It leaves out only what `docs/reference/roles.md` lists as exceptions.
 
 use std::collections::{BTreeMap, BTreeSet};
 

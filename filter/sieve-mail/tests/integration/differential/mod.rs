@@ -1,9 +1,10 @@
 //! Generated scripts and messages give the same result as Pigeonhole's `sieve-test`, from Debian's
 //! `dovecot-sieve`.
 //!
-//! The cases come from `grammar.txt`, which leaves out the differences that docs/rfc.md lists. A
-//! failure prints each differing case, reduced, with its seed. `MAILROOK_SIEVE_SEED` sets the first
-//! seed, and `MAILROOK_SIEVE_CASES` the number of cases of each test.
+//! The cases come from `grammar.txt`, which leaves out the differences that
+//! docs/reference/standards.md lists. A failure prints each differing case, reduced, with its seed.
+//! `MAILROOK_SIEVE_SEED` sets the first seed, and `MAILROOK_SIEVE_CASES` the number of cases of
+//! each test.
 
 mod case;
 mod grammar;
