@@ -21,10 +21,9 @@ fn active_directory_guide_works_and_old_password_causes_no_lockout() {
     Samba::with(|samba| {
         let tools = samba.tools();
         tools.modify(&entries()).unwrap();
-        let page = include_str!("../../../../docs/guides/accounts/ldap-servers.md");
         let server = [("dc1.ad.example.org", "127.0.0.1")];
         let prelude = format!("export SMB_CONF_PATH={:?}", samba.conf());
-        let mut manual = manual::follow(page, tools, &server, &prelude);
+        let mut manual = manual::follow("active-directory", tools, &server, &prelude);
         let site = &mut manual.site;
 
         // The sync has completed although a search from the domain's root returns referrals.

@@ -1,4 +1,4 @@
-//! Runs the marked code blocks of a page of the manual, with this machine's hosts and paths.
+//! Runs the marked code blocks of the LDAP setup guide, with this machine's hosts and paths.
 
 use std::process::{Command, Stdio};
 use std::{env, fs};
@@ -9,37 +9,37 @@ use tempfile::TempDir;
 
 use crate::ldap::site::Site;
 
-/// Node that was set up by a page.
+const PAGE: &str = include_str!("../../../../docs/guides/accounts/ldap-servers.md");
+
+/// Node that was set up by the guide.
 pub struct ManualSite {
     pub site: Site,
     /// Working directory of the commands, and the stand-in for `/etc/mailrook`.
     _folder: TempDir,
 }
 
-/// Follows a page to its first sync. `server` has the texts to replace for the LDAP server, and
-/// `prelude` is run before its commands.
-pub fn follow(page: &str, tools: &LdapTools, server: &[(&str, &str)], prelude: &str) -> ManualSite {
+/// Follows the guide for `preset` to the first sync. `server` has the texts to replace for the LDAP
+/// server, and `prelude` is run before its commands.
+pub fn follow(
+    preset: &str,
+    tools: &LdapTools,
+    server: &[(&str, &str)],
+    prelude: &str,
+) -> ManualSite {
     let folder = tempfile::tempdir().unwrap();
     let etc = format!("{}/etc/", folder.path().display());
     fs::create_dir(&etc).unwrap();
     fs::copy(&tools.ca, folder.path().join("ldap-ca.pem")).unwrap();
     // The node runs as this process's user.
     let local = [("/etc/mailrook/", &*etc), ("-o mailrook", "-o $(id -u)")];
-    let mut page = page.to_owned();
+    let mut page = PAGE.to_owned();
     for (text, replacement) in server.iter().chain(&local) {
         assert!(page.contains(text), "the page has no {text:?}");
         page = page.replace(text, replacement);
     }
-    let blocks: Vec<(&str, &str)> = page.split("<!-- test: ").skip(1).map(block).collect();
-    let [
-        ("server", on_server),
-        ("password", password),
-        ("config", config),
-        ("sync", sync),
-    ] = blocks[..]
-    else {
-        panic!("unexpected blocks: {blocks:?}");
-    };
+    let on_server = block(&page, &format!("{preset} server"));
+    let config = block(&page, &format!("{preset} config"));
+    let (password, sync) = (block(&page, "password"), block(&page, "sync"));
     let run = |script: &str| {
         let mut shell = Command::new("sh");
         shell.args(["-ec", script]).current_dir(folder.path());
@@ -63,11 +63,14 @@ pub fn follow(page: &str, tools: &LdapTools, server: &[(&str, &str)], prelude: &
     }
 }
 
-/// Splits the text after a marker into its name and its code.
-fn block(text: &str) -> (&str, &str) {
-    let (name, rest) = text.split_once(" -->\n```").unwrap();
+/// Returns the code of the block that is marked with `name`.
+fn block<'a>(page: &'a str, name: &str) -> &'a str {
+    let marker = format!("<!-- test: {name} -->\n```");
+    let Some((_, rest)) = page.split_once(marker.as_str()) else {
+        panic!("the page has no block {name:?}");
+    };
     let (_language, rest) = rest.split_once('\n').unwrap();
-    (name, rest.split_once("```").unwrap().0)
+    rest.split_once("```").unwrap().0
 }
 
 #[test]
@@ -88,8 +91,7 @@ fn openldap_guide_works_as_written() {
         ("ldapi:///", &*slapd.ldapi_url()),
         (" -W ", &*format!(" -w {} ", slapd.tools().password)),
     ];
-    let page = include_str!("../../../../docs/guides/accounts/ldap-servers.md");
-    let manual = follow(page, slapd.tools(), &server, "");
+    let manual = follow("openldap", slapd.tools(), &server, "");
 
     let site = &manual.site;
     assert_eq!(site.enabled().len(), 511);

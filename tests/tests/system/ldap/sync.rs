@@ -263,9 +263,8 @@ fn freeipa_guide_works_against_slapd_with_the_freeipa_layout() {
             "objectClass: extensibleObject\nuid: mailrook",
         ),
     ];
-    let page = include_str!("../../../../docs/guides/accounts/ldap-servers.md");
     let prelude = format!("export LDAPTLS_CACERT={:?}", tools.ca);
-    let manual = manual::follow(page, tools, &server, &prelude);
+    let manual = manual::follow("freeipa", tools, &server, &prelude);
     let site = &manual.site;
 
     assert_eq!(site.sync()["users"], 2);
