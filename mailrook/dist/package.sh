@@ -29,6 +29,7 @@ source=$work/mailrook
 mkdir -p "$source/completions" "$folder"
 cp -r debian fail2ban grafana prometheus/mailrook.rules.yml "$source/"
 cp -r "$root/docs" "$root/CHANGELOG.md" "$source/"
+rm -r "$source/docs/theme"
 cp "$program" "$source/mailrook"
 "$program" man "$source/man" >/dev/null
 "$program" completion bash >"$source/completions/mailrook"

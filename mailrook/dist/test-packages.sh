@@ -25,8 +25,9 @@ for package in "$@"; do
 done
 [ "$(LC_ALL=C sort "$work/names" | xargs)" = "mailrook mailrook-mta" ] || fail "expected one mailrook and one mailrook-mta package"
 
-for file in etc/fail2ban/filter.d/mailrook.conf etc/fail2ban/jail.d/mailrook.conf usr/share/mailrook/grafana/mailrook.json; do
-    grep -qF " ./$file" "$work/contents" || fail "the packages lack /$file"
+for file in etc/fail2ban/filter.d/mailrook.conf etc/fail2ban/jail.d/mailrook.conf usr/share/mailrook/grafana/mailrook.json \
+    usr/share/doc/mailrook/docs/{README.md,repair.md,guides/cluster/repair.md,images/cluster.svg}; do
+    grep -q " \./$file\$" "$work/contents" || fail "the packages lack /$file"
 done
 
 # The skipped checks are slow, and none of their tags is an error.

@@ -1,5 +1,5 @@
 # Prometheus alerts for Mailrook. They expect one scrape job per cluster, with a name that starts
-# with "mailrook" and every node as a target. See metrics.md in the manual.
+# with "mailrook" and every node as a target. See docs/reference/metrics.md.
 groups:
   - name: mailrook
     rules:
