@@ -40,6 +40,8 @@ def html_of(page: Path, site: Path) -> Path:
 
 def broken_links(files: list[Path], root: Path) -> Iterator[str]:
     options = ["--offline", "--include-fragments", "--no-progress", "--format=json"]
+    # lychee takes a sample such as imaps://HOST:PORT, which is no valid URL, for a file name.
+    options.append("--exclude=/imaps:/")
     command = ["lychee", *options, f"--root-dir={root}", *map(str, files)]
     result = subprocess.run(command, capture_output=True, text=True)
     # Status 2 means broken links, or a usage error, which has no report.

@@ -7,13 +7,23 @@
     [/^reference\/(commands|configuration|metrics|roles)\./, 0.35],
     [/^(reference|webmail)\//, 0.7],
   ];
-  const weightOf = (url) => weights.find(([pattern]) => pattern.test(url))?.[1] ?? 1;
+  const pageOf = (section) => window.search.doc_urls[section]?.split("#")[0];
+
+  function weightOf(section) {
+    const page = pageOf(section);
+    const weight = weights.find(([pattern]) => pattern.test(page))?.[1] ?? 1;
+    // A page about the subject beats a section about it elsewhere.
+    const opensPage = pageOf(section - 1) !== page;
+    return opensPage ? weight * 1.5 : weight;
+  }
 
   const search = elasticlunr.Index.prototype.search;
   elasticlunr.Index.prototype.search = function (query, options) {
+    // The reference lists `web.memory_max` as `memory_max`, under `[web]`.
+    const words = query.replace(/\w+\.(\w+)/g, "$& $1");
     return search
-      .call(this, query, options)
-      .map((hit) => ({ ...hit, score: hit.score * weightOf(window.search.doc_urls[hit.ref]) }))
+      .call(this, words, options)
+      .map((hit) => ({ ...hit, score: hit.score * weightOf(Number(hit.ref)) }))
       .sort((a, b) => b.score - a.score);
   };
 })();
