@@ -37,6 +37,7 @@ mod monitoring;
 mod package;
 mod quotas;
 mod recipes;
+mod reference;
 mod released;
 mod reload;
 mod remote;

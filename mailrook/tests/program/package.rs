@@ -4,11 +4,7 @@ use std::{fs, os::unix::fs::MetadataExt, path::Path, process::Command};
 
 use serde_json::{Value, json};
 
-use crate::{
-    by_hand::Node,
-    deliverability::start_server,
-    harness::{Session, http},
-};
+use crate::{by_hand::Node, deliverability::start_server, harness::Session};
 
 /// Runs a command that must succeed; returns its output and errors.
 fn run(command: &mut Command) -> String {
@@ -162,16 +158,10 @@ fn dashboard_queries_parse_and_use_existing_metrics() {
         .args(["check", "rules", "--lint=none"])
         .arg(file.path()));
 
-    let machines = start_server();
-    let (_, served) = http(machines.nodes[0].port("http"), "/metrics");
-    // Some metrics exist only in a cluster, or with backups.
+    // The page is generated from a scrape.
     let documented = fs::read_to_string("../docs/reference/metrics.md").unwrap();
     let words = dashboard.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     for metric in words.filter(|word| word.starts_with("mailrook_")) {
-        let is_served = served.contains(&format!("# TYPE {metric} "));
-        assert!(
-            is_served || documented.contains(&format!("`{metric}`")),
-            "{metric}"
-        );
+        assert!(documented.contains(&format!("`{metric}`")), "{metric}");
     }
 }
