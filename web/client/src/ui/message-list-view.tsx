@@ -1,6 +1,7 @@
 /** Virtualised message list: only the rows in view are in the DOM, even with 100,000 rows. */
 import { signal, useSignal, useSignalEffect } from "@preact/signals";
 import { useEffect, useLayoutEffect, useMemo, useRef } from "preact/hooks";
+import { MethodError } from "../jmap/connection.ts";
 import type { Row, Rows } from "../mail/message-list.ts";
 import { STARRED } from "../mail/search.ts";
 import { t } from "../texts/index.ts";
@@ -84,9 +85,12 @@ export function MessageListView({ list }: { list: Rows }) {
     };
   }, [list]);
 
-  // If nothing has loaded yet, the list displays the error itself.
+  // If nothing has loaded yet, the list displays the error itself. A revoked share has its own notice, which may have
+  // replaced the list by the time that this effect runs.
   useEffect(() => {
-    if (list.failure.value && list.total.peek() !== null) app.notify(t("loadFailed"));
+    const failure = list.failure.value;
+    const isRevoked = failure instanceof MethodError && failure.type === "accountNotFound";
+    if (failure && !isRevoked && list === app.rows && list.total.peek() !== null) app.notify(t("loadFailed"));
   }, [list.failure.value]);
 
   // Keep the open message in view during keyboard navigation.

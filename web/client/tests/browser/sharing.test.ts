@@ -173,8 +173,17 @@ test("sharing: a revocation removes the mail, and leaves the draft with its file
   await annas.locator(".answers").getByRole("button", { name: "Forward" }).click();
   await annas.locator(".composer").getByText("order.txt").waitFor();
   const link = annas.url();
+  const notices = await annas.locator(".notice-place").evaluateHandle((place) => {
+    const texts: unknown[] = [];
+    const record = () => texts.push(place.textContent);
+    new MutationObserver(record).observe(place, { subtree: true, childList: true, characterData: true });
+    return texts;
+  });
+  // The list fails to refresh before the new session explains why.
+  await annas.route("**/jmap/session", (route) => setTimeout(() => route.continue(), 500), { times: 1 });
   cluster.command("account", "team", "remove", team, anna.user);
   await notice(annas, `You no longer have access to ${team}.`);
+  assert.doesNotMatch(String(await notices.jsonValue()), /could not be loaded/);
   await row(annas, "Private").waitFor();
   assert.equal(await annas.locator(".shared, .conversation").count(), 0);
   await annas.getByLabel("Subject").fill("Fwd: Order of chairs");
