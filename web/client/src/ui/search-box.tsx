@@ -1,6 +1,6 @@
 /** Search field, which suggests operators while it is empty. */
-import { useSignal, useSignalEffect } from "@preact/signals";
-import { useRef } from "preact/hooks";
+import { useSignal } from "@preact/signals";
+import { useLayoutEffect, useRef } from "preact/hooks";
 import { t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { Icon, IconButton } from "./icons.tsx";
@@ -27,9 +27,10 @@ export function SearchBox() {
   const typed = useSignal(app.route.peek().search);
   const hasFocus = useSignal(false);
   const input = useRef<HTMLInputElement>(null);
-  useSignalEffect(() => {
+  // A deferred effect would erase what is typed before the next frame.
+  useLayoutEffect(() => {
     typed.value = app.route.value.search;
-  });
+  }, [app.route.value]);
 
   function complete(example: string) {
     const before = typed.value.trimEnd();
