@@ -13,7 +13,10 @@ use std::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 
-use crate::harness::{Dev, Session, files_below, outcome};
+use crate::{
+    by_hand::until,
+    harness::{Dev, Session, files_below, outcome},
+};
 
 fn message(text: &str, file: &str, line_len: usize) -> String {
     let mut message = format!(
@@ -35,8 +38,15 @@ fn admin(dev: &Dev, arguments: &[&str]) -> String {
 }
 
 fn stored_bytes(dev: &Dev) -> u64 {
-    let status: Value = serde_json::from_str(&dev.admin(&["status", "--json"]).1).unwrap();
-    status["node"]["attachment_stored_bytes"].as_u64().unwrap()
+    let mut bytes = 0;
+    // The status leaves the number out if reading it takes more than a second.
+    until("the size of the attachments", || {
+        let status: Value = serde_json::from_str(&dev.admin(&["status", "--json"]).1).unwrap();
+        let found = status["node"]["attachment_stored_bytes"].as_u64();
+        bytes = found.ok_or_else(|| status.to_string())?;
+        Ok(())
+    });
+    bytes
 }
 
 fn send(port: u16, login: &[&str], (from, to): (&str, &str), message: &str) {

@@ -21,7 +21,10 @@ const normalized = (command: string) =>
     .join(" ");
 
 export async function consoleTasks(t: TestContext, fixture: ConsoleFixture): Promise<void> {
-  const manual = readFileSync(join(process.env.MAILROOK_CLIENT_SOURCE ?? "", "../../../docs/guides/operations/recipes.md"), "utf8");
+  const manual = readFileSync(
+    join(process.env.MAILROOK_CLIENT_SOURCE ?? "", "../../../docs/guides/operations/recipes.md"),
+    "utf8",
+  );
   const sections = manual
     .replaceAll("\\\n", "")
     .split("\n### ")

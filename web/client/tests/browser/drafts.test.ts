@@ -199,7 +199,8 @@ test("an expired session keeps text, a file and half an address from other users
   await writer.page.context().clearCookies();
   await writer.crash();
   await signIn(ben);
-  await signOut();
+  // A request that gets 401 can show the form before signing out has reloaded the page.
+  await Promise.all([writer.page.waitForEvent("load"), signOut()]);
   await writer.page.getByLabel("Password", { exact: true }).waitFor();
   await signIn(anna);
   await writer.composer.locator(".file small").waitFor();
@@ -213,6 +214,7 @@ test("an expired session keeps text, a file and half an address from other users
   assert.equal(await writer.localDrafts(), 1);
   await writer.page.getByRole("dialog").getByRole("button", { name: "Sign out" }).click();
   writer.link.set("up");
+  await writer.page.waitForEvent("load");
   await writer.page.getByLabel("Password", { exact: true }).waitFor();
   assert.equal(await writer.localDrafts(), 0);
   await signIn(anna);

@@ -422,6 +422,7 @@ test("sharing: mail goes out as the team until the user leaves it, and undo remo
   await button(annas, "Send").click();
   await expectMail(anna, "Catalogue", ["Inbox: Catalogue $answered $seen", "Sent: Re: Catalogue $seen"], shared);
   await button(annas, "Undo").click();
+  await notice(annas, "Undone");
   await expectMail(anna, "Catalogue", ["Inbox: Catalogue $seen"], shared);
   await expectMail(anna, "Catalogue", ["Drafts: Re: Catalogue"]);
 

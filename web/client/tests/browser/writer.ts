@@ -46,7 +46,8 @@ export class Writer {
     const update = identities.map(({ id, email }) => [id, { textSignature: email === team ? "The team" : "Myself" }]);
     await cluster.call(account, "Identity/set", { update: Object.fromEntries(update) });
     const context = await browser.newContext({ locale: "en-GB", viewport: { width: 1440, height: 900 } });
-    context.setDefaultTimeout(30_000);
+    // Covers the restart of a node, and the longest delay before push reconnects.
+    context.setDefaultTimeout(60_000);
     const writer = new Writer(await context.newPage(), await FaultyLink.to(address), team, { accountId });
     context.on("weberror", (error) => writer.errors.push(String(error.error())));
     context.on("dialog", (dialog) => void dialog.accept());
