@@ -1,6 +1,9 @@
 //! Memory of idle IMAP connections: proportional set size of all server processes, before and with
 //! many connections that have sent SELECT and IDLE.
+//!
+//! The peer skips the rows with more connections than `fs.inotify.max_user_instances`.
 
+use std::fs;
 use std::io;
 use std::net::Ipv4Addr;
 use std::sync::Mutex;
@@ -11,7 +14,7 @@ use mailrook_tests::client::Imap;
 use mailrook_tests::harness::{in_parallel, wait_until};
 
 use crate::sample::{Metric, Sample};
-use crate::system::System;
+use crate::system::{Kind, System};
 
 const OPENERS: usize = 10;
 /// Dovecot's services stay below this number of processes once no session has its own.
@@ -37,6 +40,9 @@ pub fn run(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<Samp
         &[(1_000, THOUSAND), (10_000, TEN_THOUSAND)]
     };
     for &(wanted, metric) in stages {
+        if system.kind == Kind::MdboxHibernating && wanted > hibernated_sessions_max()? {
+            break;
+        }
         in_parallel(OPENERS, |opener| {
             let source = Ipv4Addr::new(
                 127,
@@ -73,4 +79,10 @@ pub fn run(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<Samp
     }
     samples.push(Sample::plain(BEFORE, before as f64));
     Ok(samples)
+}
+
+/// Dovecot needs an inotify instance for each hibernated session. Other sessions keep their process.
+fn hibernated_sessions_max() -> io::Result<usize> {
+    let limit = fs::read_to_string("/proc/sys/fs/inotify/max_user_instances")?;
+    limit.trim().parse().map_err(io::Error::other)
 }
