@@ -75,7 +75,8 @@ fn migrate(options: &Options) -> io::Result<Measured> {
             let node = in_front_of(&source, binary)?;
             // The first login stores the password, for those after the cutover.
             login(node.ports().imap, &account)?.logout()?;
-            let start = format!("migrate start --file {}", list.path().display());
+            let command = without_training(&node, "migrate start")?;
+            let start = format!("{command} --file {}", list.path().display());
             samples.push((kind, sample(seconds(|| admin(&node, &start))?)));
             admin(&node, &format!("migrate cutover {user}"))?;
             expect_messages(node.ports().imap, &account, moves::MESSAGES)?;
@@ -146,7 +147,8 @@ fn import(options: &Options) -> io::Result<Measured> {
         }
         for (kind, binary) in binaries(options) {
             let node = start(binary)?;
-            let line = format!("import {} --from {maildir}", node.account(0).user);
+            let command = without_training(&node, "import")?;
+            let line = format!("{command} {} --from {maildir}", node.account(0).user);
             samples.push((kind, sample(seconds(|| admin(&node, &line))?)));
             expect_messages(node.ports().imap, node.account(0), count)?;
         }
@@ -264,6 +266,16 @@ fn in_front_of(backend: &OldServer, binary: Option<PathBuf>) -> io::Result<Node>
     admin(&node, &add)?;
     admin(&node, &format!("backend assign old {}", account().user))?;
     Ok(node)
+}
+
+/// Turns off the training of the spam filter, which neither the peer nor older binaries do.
+fn without_training(node: &Node, command: &str) -> io::Result<String> {
+    let help = admin(node, &format!("{command} --help"))?;
+    if String::from_utf8_lossy(&help).contains("--no-training") {
+        Ok(format!("{command} --no-training"))
+    } else {
+        Ok(command.to_owned())
+    }
 }
 
 /// Runs a command that must succeed; returns its output.
