@@ -132,9 +132,20 @@ pub fn run(options: &Options, rows: &mut Vec<Row>, progress: &mut dyn Write) -> 
     }
     let mut failures = Vec::new();
     for name in chosen {
-        let begin = Instant::now();
-        match run_load(name, options, rows, progress) {
-            Ok(()) => writeln!(progress, "{name}: took {} s", begin.elapsed().as_secs())?,
+        let (begin, first_row) = (Instant::now(), rows.len());
+        let result = match run_load(name, options, rows, progress) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {
+                writeln!(progress, "{error}; repeating the load once")?;
+                run_load(name, options, rows, progress)
+            }
+            other => other,
+        };
+        match result {
+            Ok(()) => {
+                writeln!(progress, "{name}: took {} s", begin.elapsed().as_secs())?;
+                // These rows survive a run that is stopped early.
+                writeln!(progress, "{}", markdown(&rows[first_row..], options.rounds))?;
+            }
             Err(error) => {
                 writeln!(progress, "{name} failed: {error}")?;
                 failures.push(name);

@@ -138,7 +138,12 @@ impl System {
                     binary,
                     ..NodeOptions::default()
                 };
-                Server::Mailrook(Box::new(Node::start_with(options)?))
+                let node = Node::start_with(options)?;
+                if kind == Kind::MailrookCluster {
+                    // Waits for a new cluster's leadership transfers, which would stall the load.
+                    leaders::imap_ports(&node, Role::Leader)?;
+                }
+                Server::Mailrook(Box::new(node))
             }
         };
         let accounts = match &server {
@@ -215,8 +220,9 @@ impl System {
         self.imap_ports = leaders::imap_ports(self.node()?, role)?;
         let result = load(self)?;
         if std::mem::take(&mut self.imap_ports) != leaders::imap_ports(self.node()?, role)? {
-            return Err(io::Error::other(
-                "a leader changed during the measurement; repeat it",
+            return Err(io::Error::new(
+                io::ErrorKind::Interrupted,
+                "a leader changed during the measurement",
             ));
         }
         Ok(result)
