@@ -17,6 +17,8 @@ const TICKS = 100;
 const CPU_WINDOW_MS = 10_000;
 const CPU_ROUNDS = 2;
 const SETTLE_MS = 3_000;
+/** A node builds its table indexes 60 s after it starts, in one pass on a small site. Later writes maintain them. */
+const TABLE_INDEX_MS = 70_000;
 
 const [ACCOUNTS = 1_000_000, QUEUED = 100_000, LOAD_SECONDS = Number.POSITIVE_INFINITY] = process.argv
   .slice(2)
@@ -110,8 +112,10 @@ async function grow(site: Site, accounts: number, queued: number, seconds = Numb
 }
 
 async function compareSizes(fixture: ConsoleFixture): Promise<void> {
+  const indexed = sleep(TABLE_INDEX_MS);
   const site = await Site.prepare(fixture.cluster);
   const small = await grow(site, BASE_SIZE, BASE_SIZE);
+  await indexed;
   const pages = [];
   for (const [route, selector] of Object.entries(PAGES)) {
     pages.push({ route, selector, before: await timeOfPage(fixture, route, selector) });
