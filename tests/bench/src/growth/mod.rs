@@ -6,7 +6,7 @@
 //! processes ([`cost`]): first without clients, then under load.
 //!
 //! All nodes share the machine, so the load is small, and processor time is counted instead of
-//! speed. `docs/guides/cluster/sizing.md` has the results.
+//! speed. `docs/design/placement.md` has the results.
 
 mod cost;
 mod load;
