@@ -1,5 +1,6 @@
 #!/bin/bash
 # The life of the packages on a machine that has Postfix: installed, set up, used, upgraded, removed. Run by root.sh.
+# INSTALL_COMMAND is the command with which the manual installs both packages.
 set -eu
 cd /packages
 
@@ -89,7 +90,7 @@ check "it says why" said nonsense
 cp kept.toml /etc/mailrook/mailrook.toml
 : >told
 dpkg -r mailrook-mta mailrook >said 2>&1 || { cat said; exit 1; }
-dpkg -i mailrook_*.deb mailrook-mta_*.deb >said 2>&1 || { cat said; exit 1; }
+bash -c "$INSTALL_COMMAND" </dev/null >said 2>&1 || { cat said; exit 1; }
 check "one that was removed with its package is started" was_told " restart mailrook.service"
 : >told
 

@@ -48,6 +48,8 @@ if [ -n "$obstacle" ]; then
         "$(printf ' %q' "$here/test-packages.sh" "$@")" >&2
     exit 0
 fi
+INSTALL_COMMAND=$(grep '^apt install ' "$here/../../docs/start/install.md") || fail "docs/start/install.md has no apt command"
+export INSTALL_COMMAND
 # root.sh creates its mount point in TMPDIR, where it is removed with the rest.
 if ! TMPDIR=$work unshare --mount --net --pid --fork --kill-child "$here/root.sh" "$here/life.sh" "$work/packages" >"$work/log" 2>&1 ||
     ! grep -qx "all is well" "$work/log"; then

@@ -54,6 +54,7 @@ mod setup;
 mod sieve_commands;
 mod sieve_dry_run;
 mod sites;
+mod start_pages;
 mod systemd;
 mod table_damage;
 mod tokens;
