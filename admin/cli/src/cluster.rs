@@ -88,8 +88,8 @@ pub enum ClusterCommand {
     #[command(
         after_help = "Example:\n  mailrook cluster rotate-ca\n  mailrook status --watch\n\nAll nodes first \
          trust both CAs, then get certificates from the new CA, and finally stop trusting the old \
-         CA. Each step\nwaits for every node, including nodes that are down. Open connections \
-         are not dropped. Existing join tokens become\ninvalid."
+         CA. Each step\nwaits for every node, including nodes that are down. Mail clients \
+         stay connected. Existing join tokens become\ninvalid."
     )]
     RotateCa,
     /// Reset the Raft log timestamps to the current time after a node's clock ran ahead

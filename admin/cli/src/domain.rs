@@ -212,9 +212,7 @@ pub(super) fn set_catch_all(
 fn dns(domain: Domain, context: &Context) -> Result<(), CliError> {
     let records = context.send(AdminRequest::domain_dns(domain))?;
     context.output.print(&records, || {
-        zone_text(&records)
-            + "; If you have a web server to host it, an MTA-STS policy makes senders \
-                     require TLS for this domain (RFC 8461).\n"
+        zone_text(&records) + "; These records and MTA-STS are explained in docs/start/dns.md.\n"
     });
     Ok(())
 }

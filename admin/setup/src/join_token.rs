@@ -1,6 +1,6 @@
 //! Join token from the command line or from standard input.
 
-use std::io::{self, BufRead, Read};
+use std::io::{self, BufRead, Read, Write};
 
 use mailrook_admin_cli::CliError;
 use mailrook_transport::JoinToken;
@@ -11,6 +11,9 @@ const TOKEN_LINE_BYTES_MAX: u64 = 4096;
 
 /// Reads the token from standard input, because command arguments are visible to all local users.
 fn typed_token() -> Result<Zeroizing<String>, CliError> {
+    if crate::questions::can_ask() {
+        let _ = write!(io::stderr(), "Join token: ");
+    }
     let mut line = Zeroizing::new(String::new());
     let read = (&mut io::stdin().lock())
         .take(TOKEN_LINE_BYTES_MAX)

@@ -82,7 +82,7 @@ impl SetupReport {
         if let Some(account) = &self.account {
             text += &self.programs(account, config);
         }
-        text += &self.trust();
+        text += &self.trust(config);
         if !self.runs {
             let _ = write!(text, "\nStart the server:\n  {} serve\n", self.program());
         }
@@ -134,10 +134,13 @@ impl SetupReport {
         text
     }
 
-    fn trust(&self) -> String {
+    fn trust(&self, config: &Config) -> String {
         let Some(own) = &self.self_signed else {
             return String::new();
         };
+        if config.acme.is_some() {
+            return "\nCertificates come from [acme]; `mailrook doctor` checks them.\n".to_owned();
+        }
         format!(
             "\nThe certificate is self-signed, so mail clients will ask whether to trust it. \
              Accept it if the SHA-256 fingerprint is:\n  {}\nFor programs that need a CA file, \
@@ -287,6 +290,9 @@ mod tests {
             assert!(text.contains(line), "{line}\n{text}");
         }
         assert!(!text.contains("password  "), "{text}");
+
+        let text = first.text(&config("[acme]\naccept_terms = true\n"));
+        assert!(!text.contains("accept_terms"), "{text}");
     }
 
     #[test]
