@@ -59,14 +59,16 @@ def packages():
 
 
 def webmail_packages():
-    """Name, licence, address and folder of each package that is bundled into the webmail, if that was built."""
+    """Name, licence, address and folder of each package that is bundled into the webmail."""
     client = os.path.join(ROOT, "web", "client")
     with open(os.path.join(client, "package-lock.json"), encoding="utf-8") as file:
         locked = json.load(file)["packages"]
     for path, package in locked.items():
         name, folder = path.removeprefix("node_modules/"), os.path.join(client, path)
         # The bundler itself is not in the bundle.
-        if path and not package.get("dev") and not package.get("optional") and name != "esbuild" and os.path.isdir(folder):
+        if path and not package.get("dev") and not package.get("optional") and name != "esbuild":
+            if not os.path.isdir(folder):
+                sys.exit(f"licences.py: web/client/{path} is missing; run `npm ci` in web/client, or use ./mailrook-dev package")
             yield f"{name} {package['version']}", package["license"], f"https://www.npmjs.com/package/{name}", folder
 
 
@@ -160,7 +162,10 @@ def main():
         if not permits(licence, good | NPM_EXCEPTIONS.get(name.split()[0], set())):
             sys.exit(f"licences.py: {name} is under {licence}, which deny.toml does not allow")
         table.append((name, licence, where))
-        for file in sorted(filter(TEXT_FILE.match, os.listdir(folder))):
+        files = sorted(filter(TEXT_FILE.match, os.listdir(folder)))
+        if not files:
+            sys.exit(f"licences.py: {name} has no licence file in {folder}")
+        for file in files:
             add(read(os.path.join(folder, file)), name)
         for package, part, part_licence, file in BROUGHT_BY_NPM:
             if name.startswith(f"{package} "):
