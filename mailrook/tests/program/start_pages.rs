@@ -14,5 +14,6 @@ fn start_pages_work_as_written() {
         .arg(env!("CARGO_BIN_EXE_mailrook"))
         .output();
     let (code, stdout, stderr) = outcome(&output.unwrap());
-    assert_eq!(code, 0, "{stdout}\n{stderr}");
+    // The failed step comes first, because the summary of a run keeps only the start.
+    assert_eq!(code, 0, "{stderr}\n{stdout}");
 }

@@ -15,6 +15,7 @@ import subprocess
 import sys
 import threading
 import time
+from contextlib import suppress
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
@@ -72,7 +73,7 @@ def start_network():
 
 def greet(listener):
     while True:
-        with listener.accept()[0] as connection:
+        with suppress(ConnectionError), listener.accept()[0] as connection:
             connection.sendall(b"220 mx.example.net ESMTP\r\n")
 
 
