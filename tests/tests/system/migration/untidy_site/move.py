@@ -1,4 +1,4 @@
-"""Moves the old site by the commands of docs/guides/migration/migrate.md, and compares all answers at each step.
+"""Moves the old site as docs/guides/migration/migrate.md says; compares all answers at each step.
 
 Usage, as root: move.py MAILROOK EMPTY_DIRECTORY FIRST_OF_16_PORTS
 """
