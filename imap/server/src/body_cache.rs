@@ -77,6 +77,11 @@ impl BodyCache {
         chunk
     }
 
+    /// Returns true if a chunk is cached, and then postpones its eviction. Counts no hit or miss.
+    pub(crate) fn touch(&self, key: &ChunkKey) -> bool {
+        !self.first_reads.is_empty() && self.chunks.get(key).is_some()
+    }
+
     /// Returns the counters and size, which stay zero if the cache is disabled.
     pub(crate) fn stats(&self) -> CacheStats {
         CacheStats {

@@ -40,6 +40,28 @@ pub(crate) struct StoredBody<'s> {
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 impl StoredBody<'_> {
+    /// Registers a range for read-ahead, except for its cached chunks: one miss would otherwise
+    /// read a whole window of them again.
+    pub(crate) fn plan(self, range: Range<u32>) {
+        let plan = |range| self.read_ahead.plan(self.hash, self.size, range);
+        let mut start = range.start;
+        for number in range.start / CHUNK_LEN..range.end.div_ceil(CHUNK_LEN) {
+            if self.context.body_cache.touch(&self.chunk_key(number)) {
+                plan(start..number * CHUNK_LEN);
+                start = (number + 1).saturating_mul(CHUNK_LEN);
+            }
+        }
+        plan(start..range.end);
+    }
+
+    fn chunk_key(self, number: u32) -> ChunkKey {
+        ChunkKey {
+            account: self.account,
+            hash: self.hash,
+            number,
+        }
+    }
+
     /// Reads all bytes of a range, which is not empty and lies within one chunk.
     ///
     /// `retry_timeout` is the time, from the first attempt, during which a read is retried while
@@ -51,11 +73,7 @@ impl StoredBody<'_> {
         range: Range<u32>,
         retry_timeout: Duration,
     ) -> Result<Bytes, StoreError> {
-        let key = ChunkKey {
-            account: self.account,
-            hash: self.hash,
-            number: range.start / CHUNK_LEN,
-        };
+        let key = self.chunk_key(range.start / CHUNK_LEN);
         let start = key.number * CHUNK_LEN;
         let within = (range.start - start) as usize..(range.end - start) as usize;
         let cached = self.context.body_cache.get(&key);

@@ -9,13 +9,14 @@ use std::{num::NonZeroU32, ops::Range, pin::Pin, sync::Arc, time::Duration};
 
 use mailrook_imap_proto::pop3::{Pop3Command, Pop3Framer, Pop3FramerEvent};
 use mailrook_store_api::{
-    BodyReadAhead, Mailstore, StoreError,
+    BodyReadAhead, StoreError,
     shard::{BodyChunk, MessageDetail},
 };
 use mailrook_types::{AccountId, Uid, UidSet};
 use tokio::time::{Instant, timeout_at};
 
 use super::maildrop::Maildrop;
+use crate::{MailAccessContext, stored_body::StoredBody};
 
 /// Maximum number of pipelined commands whose message details are read in one batch.
 const COMMANDS_MAX: usize = 512;
@@ -60,11 +61,12 @@ impl Pipeline {
     /// pipelined commands in `input`, or else with predicted ones.
     pub(super) async fn begin_command(
         &mut self,
-        store: &dyn Mailstore,
+        context: &MailAccessContext,
         (account, maildrop): (AccountId, &Maildrop),
         command: Retrieval,
         input: &[u8],
     ) -> Result<(), StoreError> {
+        let store = &*context.store;
         let number = command.number.get();
         self.in_order = match number.checked_sub(self.latest) {
             Some(step @ (0 | 1)) if self.latest > 0 => self.in_order + step,
@@ -104,7 +106,14 @@ impl Pipeline {
                     true => detail.body_size.min(BodyChunk::RAW_LEN as u32),
                     false => detail.body_size,
                 };
-                self.bodies.plan(detail.hash, detail.body_size, 0..end);
+                let body = StoredBody {
+                    context,
+                    read_ahead: &self.bodies,
+                    account,
+                    hash: detail.hash,
+                    size: detail.body_size,
+                };
+                body.plan(0..end);
             }
         }
         (self.left, self.predicted) = (arrived, predicted);

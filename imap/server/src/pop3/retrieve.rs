@@ -95,7 +95,8 @@ impl Pop3Session {
         let (store, account) = (&*self.context.store, open.account.id);
         let refused = |error| ErrorReply::from_store_error(&error);
         let input = self.stream.input();
-        let begun = (open.pipeline).begin_command(store, (account, &open.maildrop), command, input);
+        let begun =
+            (open.pipeline).begin_command(&self.context, (account, &open.maildrop), command, input);
         begun.await.map_err(refused)?;
         let message = open.maildrop.require(command.number)?;
         let mut detail = open.pipeline.detail(message.uid).cloned();

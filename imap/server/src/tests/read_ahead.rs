@@ -52,6 +52,26 @@ async fn a_long_fetch_reads_bodies_in_batches() {
 }
 
 #[tokio::test]
+async fn read_ahead_batches_only_the_chunks_that_are_not_cached() {
+    let rig = Rig::with(|settings| settings.imap.body_cache.0 = 128 << 20).await;
+    let messages = fill(&rig).await;
+    let mut imap = rig.selected().await;
+    let odd: Vec<String> = (1..100).step_by(2).map(|n| n.to_string()).collect();
+    let odd = odd.join(",");
+    let warm = format!("a1 FETCH {odd} BODY.PEEK[]\r\na2 FETCH 40 BODY.PEEK[]<300000.9>\r\n");
+    for _ in 0..2 {
+        imap.send(warm.as_bytes()).await;
+        imap.lines_until("a2 OK").await;
+    }
+    let before = rig.twin.body_reads();
+    imap.send(b"a3 FETCH 1:* BODY.PEEK[]\r\n").await;
+    let output = imap.lines_until("a3 OK").await.join("\r\n");
+    assert!(messages.iter().all(|message| output.contains(message)));
+    let reads = rig.twin.body_reads() - before;
+    assert!(reads <= 20, "{reads} reads");
+}
+
+#[tokio::test]
 async fn a_short_fetch_prefetches_nothing() {
     let rig = Rig::new().await;
     fill(&rig).await;

@@ -122,9 +122,7 @@ impl<'s> FetchedMessage<'s> {
 
     fn plan_range(&self, range: Range<u32>) {
         if !range.is_empty() {
-            let body = self.body;
-            body.read_ahead
-                .plan(body.hash, body.size, self.widen(range));
+            self.body.plan(self.widen(range));
         }
     }
 
