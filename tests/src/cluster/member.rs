@@ -308,7 +308,10 @@ fn config_text(options: &MemberOptions, data: &Path) -> String {
         roles.push("front");
         local_services.push(("submission", PORTS.submission));
         tls_services.push(("submissions", PORTS.submissions, NETWORK_PORTS.submissions));
-        tls_services.push(("https", PORTS.https, NETWORK_PORTS.https));
+        // HTTPS is off by default, and the first release rejects even an empty list for it.
+        if options.serves_network {
+            tls_services.push(("https", PORTS.https, NETWORK_PORTS.https));
+        }
         let (smtp, lmtp) = (PORTS.smtp, PORTS.lmtp);
         listen += &format!("smtp = [\"{host}:{smtp}\", \"{address}:25\"]\n");
         listen += &format!("lmtp = [\"{host}:{lmtp}\"]\n");
