@@ -49,6 +49,8 @@ pub struct BufferedStream {
     unflushed: bool,
     /// True while a write is in progress, and after one was aborted.
     is_sending: bool,
+    /// Bytes written since the session last yielded or waited for input.
+    burst_len: usize,
     deflate: Option<Box<Deflate>>,
     write_timeout: Duration,
 }
@@ -62,6 +64,7 @@ impl BufferedStream {
             output: Vec::new(),
             unflushed: false,
             is_sending: false,
+            burst_len: 0,
             deflate: None,
             write_timeout,
         }
@@ -91,6 +94,7 @@ impl BufferedStream {
     /// buffer.
     pub(crate) async fn fill(&mut self) -> io::Result<bool> {
         let _reset = BarrierReset;
+        self.burst_len = 0;
         if self.used > 0 {
             self.input.drain(..self.used);
             self.used = 0;
@@ -195,6 +199,7 @@ impl BufferedStream {
             let rest = [IoSlice::new(&head[written..]), IoSlice::new(bytes)];
             written += write_within(self.write_timeout, stream.write_vectored(&rest)).await?;
         }
+        self.burst_len += written;
         let rest = &bytes[written - head.len()..];
         head.clear();
         self.write(rest).await
@@ -237,8 +242,15 @@ impl BufferedStream {
         while !bytes.is_empty() {
             let written = write_within(self.write_timeout, stream.write(bytes)).await?;
             bytes = &bytes[written..];
+            self.burst_len += written;
         }
         self.is_sending = false;
+        // Writes to a fast client never block, and tokio's budget allows 128 of them. If the other
+        // workers are parked meanwhile, none polls the sockets of other sessions and of Raft.
+        if self.burst_len >= FLUSH_LEN {
+            self.burst_len = 0;
+            tokio::task::yield_now().await;
+        }
         Ok(())
     }
 
