@@ -20,12 +20,20 @@ use super::{peer_calls, types::Vote, wire::RaftResponse};
 /// Retry delay for a voter that is unreachable or in another term.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
+/// Time for which a busy group keeps to its fastest quorum, before it asks all voters again.
+const QUORUM_LIFETIME: Duration = Duration::from_millis(100);
+
+/// Time to wait for that quorum before asking the other voters: well above a round trip in a LAN.
+const HEDGE_DELAY: Duration = Duration::from_millis(10);
+
 /// Asks the voters of one group whether they still follow this node.
 pub(super) struct TermCheck {
     shard: ShardId,
     network: Arc<dyn ClusterNetwork>,
     /// Held while a request to the voter is in flight, so that none pile up for a slow one.
     in_flight: Mutex<BTreeMap<u64, Arc<tokio::sync::Mutex<()>>>>,
+    /// Voters to ask first, and until when. It affects only the timing of requests.
+    fastest_quorum: Mutex<Option<(BTreeSet<u64>, Instant)>>,
 }
 
 impl TermCheck {
@@ -34,6 +42,7 @@ impl TermCheck {
             shard,
             network,
             in_flight: Mutex::default(),
+            fastest_quorum: Mutex::default(),
         }
     }
 
@@ -50,13 +59,24 @@ impl TermCheck {
     ) {
         let mut confirmed = BTreeSet::from([vote.leader_id.node_id]);
         let voters: BTreeSet<u64> = configs.iter().flatten().copied().collect();
+        let started_at = Instant::now();
+        let fastest = self.fastest_quorum.lock().take();
+        let fastest = fastest.filter(|(_, until)| started_at < *until);
         let mut responses = FuturesUnordered::new();
         for voter in voters.difference(&confirmed) {
-            responses.push(self.wait_for_voter(*voter, vote, deadline, &heartbeat));
+            let is_hedge = fastest
+                .as_ref()
+                .is_some_and(|(quorum, _)| !quorum.contains(voter));
+            responses.push(self.wait_for_voter(*voter, is_hedge, vote, deadline, &heartbeat));
         }
         while !is_quorum(&confirmed, configs) {
             // All voters together are a quorum, so a response is outstanding.
             confirmed.insert(responses.select_next_some().await);
+        }
+        // Over slower links, every voter would be asked anyway, only later.
+        if started_at.elapsed() < HEDGE_DELAY {
+            let until = fastest.map_or(started_at + QUORUM_LIFETIME, |(_, until)| until);
+            *self.fastest_quorum.lock() = Some((confirmed, until));
         }
     }
 
@@ -64,10 +84,14 @@ impl TermCheck {
     async fn wait_for_voter<F: Future<Output = ()>>(
         &self,
         voter: u64,
+        is_hedge: bool,
         vote: Vote,
         deadline: Instant,
         heartbeat: &impl Fn() -> F,
     ) -> u64 {
+        if is_hedge {
+            tokio::time::sleep(HEDGE_DELAY).await;
+        }
         loop {
             let call = peer_calls::confirm_term(self.shard, &vote);
             let mut response = self.send(voter, call, deadline).await;
@@ -124,8 +148,9 @@ mod tests {
     /// Voter that is in a later term.
     const LATER_TERM: u64 = 8;
 
-    /// Network of node 0, in which the round trip to node N takes N seconds.
+    /// Network of node 0, in which the round trip to node N takes N times `unit`.
     struct Voters {
+        unit: Duration,
         frames: Arc<AtomicU64>,
     }
 
@@ -153,9 +178,10 @@ mod tests {
                 _ => Ok(RaftResponse::Appended(WireAppendResult::WholeRequest)),
             };
             let frames = Arc::clone(&self.frames);
+            let round_trip = self.unit * to.0 as u32;
             async move {
                 frames.fetch_add(1, Ordering::Relaxed);
-                tokio::time::sleep(Duration::from_secs(to.0)).await;
+                tokio::time::sleep(round_trip).await;
                 frames.fetch_add(1, Ordering::Relaxed);
                 response.map(|response| wire::encode_response(&response))
             }
@@ -182,8 +208,13 @@ mod tests {
 
     /// Returns a check, and the count of its frames.
     fn new_check() -> (TermCheck, Arc<AtomicU64>) {
+        check_with_unit(Duration::from_secs(1))
+    }
+
+    fn check_with_unit(unit: Duration) -> (TermCheck, Arc<AtomicU64>) {
         let frames = Arc::new(AtomicU64::new(0));
         let network = Voters {
+            unit,
             frames: Arc::clone(&frames),
         };
         (TermCheck::new(ShardId(1), Arc::new(network)), frames)
@@ -205,6 +236,30 @@ mod tests {
         assert_eq!(seconds(&check, &[[0, 1, 2]]).await, Some(1));
         tokio::time::sleep(Duration::from_secs(60)).await;
         assert_eq!(frames.load(Ordering::Relaxed), 4);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn busy_group_asks_its_fastest_quorum_first() {
+        let (check, frames) = check_with_unit(Duration::from_millis(1));
+        for _ in 0..2 {
+            for _ in 0..10 {
+                assert_eq!(seconds(&check, &[[0, 1, 4]]).await, Some(0));
+            }
+            tokio::time::sleep(QUORUM_LIFETIME).await;
+            assert_eq!(frames.swap(0, Ordering::Relaxed), 4 + 9 * 2);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn other_voters_are_asked_if_the_fastest_is_silent() {
+        let (check, _) = check_with_unit(Duration::from_millis(1));
+        let (started_at, silent) = (Instant::now(), 99_000);
+        let quorum = BTreeSet::from([0, silent]);
+        *check.fastest_quorum.lock() = Some((quorum, started_at + QUORUM_LIFETIME));
+        for _ in 0..2 {
+            assert_eq!(seconds(&check, &[[0, 1, silent]]).await, Some(0));
+        }
+        assert!((HEDGE_DELAY..2 * HEDGE_DELAY).contains(&started_at.elapsed()));
     }
 
     #[tokio::test(start_paused = true)]
