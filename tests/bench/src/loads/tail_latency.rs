@@ -15,7 +15,7 @@ use super::delivery::deliver;
 use super::mixed::{MAILBOXES, fill_realistic, one_command, selected};
 use super::{amount, append_all, bodies, mail_of};
 use crate::mail_sets::realistic_mail;
-use crate::sample::{Metric, Sample, settle};
+use crate::sample::{Metric, Sample, profile, settle};
 use crate::system::System;
 
 const SECONDS: usize = 10;
@@ -53,6 +53,7 @@ pub fn run(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<Sampl
         .collect::<io::Result<_>>()?;
     let mut lmtp = Smtp::connect_lmtp(system.ports().lmtp)?;
 
+    let _profile = profile(&system.processes());
     let begin = Instant::now();
     let end = begin + duration;
     thread::scope(|scope| {
