@@ -8,7 +8,7 @@ use mailrook_tests::harness::mailrook_bin;
 
 use super::callgrind::{self, Count};
 use super::loads::{COUNTED, CountedLoad};
-use super::system::{Kind, System};
+use super::system::{ACCOUNTS, Kind, System};
 use super::{Options, check_baseline, folder_of};
 
 /// Counts the chosen loads, and returns their table.
@@ -60,7 +60,7 @@ fn count(
         .folder
         .join(format!("callgrind.out.{}.{}", load.name, kind.name()));
     let binary = options.baseline.clone().filter(|_| kind == Kind::Baseline);
-    let mut system = System::start_binary(kind, &folder, binary)?;
+    let mut system = System::start(kind, &folder, ACCOUNTS, binary)?;
     let counted = (load.count)(&mut system, options.quick, &profile);
     let node = system.node()?;
     let count = counted

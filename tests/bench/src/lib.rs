@@ -209,8 +209,8 @@ fn kinds_of(load: &Load, options: &Options) -> Vec<Kind> {
 fn start(load: &Load, kind: Kind, options: &Options) -> io::Result<System> {
     let folder = folder_of(options, kind);
     let started = match kind {
-        Kind::Baseline => System::start_binary(load.own, &folder, options.baseline.clone()),
-        _ => System::start(kind, &folder),
+        Kind::Baseline => System::start(load.own, &folder, load.accounts, options.baseline.clone()),
+        _ => System::start(kind, &folder, load.accounts, None),
     };
     started.map_err(|e| said(load, kind, e))
 }

@@ -16,6 +16,9 @@ use rustls::client::Resumption;
 use super::leaders::{self, Role};
 use super::xapian;
 
+/// Number of accounts that the peer has, and the most that a load can use.
+pub(crate) const ACCOUNTS: usize = 100;
+
 /// Moves idle sessions to one process. It needs access to `imap-master` to wake them.
 const HIBERNATION: &str = "imap_hibernate_timeout = 1s\n\
     service imap-hibernate {\n unix_listener imap-hibernate {\n user = mail\n }\n}\n\
@@ -96,13 +99,14 @@ pub struct System {
 }
 
 impl System {
-    /// Starts a server with 100 accounts and its data in a new `folder`.
-    pub fn start(kind: Kind, folder: &Path) -> io::Result<Self> {
-        Self::start_binary(kind, folder, None)
-    }
-
-    /// Like [`System::start`]; Mailrook runs from `binary`, if given.
-    pub fn start_binary(kind: Kind, folder: &Path, binary: Option<PathBuf>) -> io::Result<Self> {
+    /// Starts a server with its data in a new `folder`. Mailrook runs from `binary`, if given, and
+    /// hashes a password for each of the `accounts`, which takes most of the time.
+    pub fn start(
+        kind: Kind,
+        folder: &Path,
+        accounts: usize,
+        binary: Option<PathBuf>,
+    ) -> io::Result<Self> {
         if folder.exists() {
             fs::remove_dir_all(folder)?;
         }
@@ -135,6 +139,7 @@ impl System {
                 let options = NodeOptions {
                     data: Some(folder.to_owned()),
                     nodes: if kind == Kind::MailrookCluster { 3 } else { 1 },
+                    accounts: accounts as u32,
                     binary,
                     ..NodeOptions::default()
                 };
@@ -147,7 +152,7 @@ impl System {
             }
         };
         let accounts = match &server {
-            Server::Peer(peer) => peer.accounts(),
+            Server::Peer(peer) => peer.accounts().into_iter().take(accounts).collect(),
             Server::Mailrook(node) => node.info().accounts.clone(),
         };
         Ok(Self {

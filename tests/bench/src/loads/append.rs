@@ -11,7 +11,7 @@ use crate::callgrind::{Callgrind, Count};
 use crate::sample::{Meter, Metric, Sample};
 use crate::system::System;
 
-const SESSIONS: usize = 20;
+pub(super) const SESSIONS: usize = 20;
 const RATE: Metric = Metric::rate("APPEND, 20 sessions, real sizes", "messages/s").target(2.0);
 const OCTETS: Metric = Metric::rate("APPEND, the same in MB", "MB/s");
 
