@@ -3,6 +3,7 @@
 //! Rules: A B A B A B and medians; fsync on for both; TLS on both or neither; the peer's best
 //! setup counts; the load generator's own processor time is printed, to show when it was the limit;
 //! the machine is named. A load that fills mailboxes starts every server afresh in every round.
+//! A setup of the peer that is clearly behind another in every row skips the remaining rounds.
 //!
 //! Measurements of a cluster alone have a file for each promise, with its table: `fail_over`,
 //! `survive` (sessions), `come_back` (mail programs whose own node is lost), `proxy` (access through
@@ -227,6 +228,9 @@ fn fresh_each_round(
     let mut measured = Vec::new();
     for round in 1..=rounds {
         for &kind in kinds {
+            if table::is_outclassed(kind, load.peers, &measured) {
+                continue;
+            }
             let folder = folder_of(options, kind);
             let mut system = start(load, kind, options)?;
             measure(
@@ -271,6 +275,9 @@ fn prepared_once(
     rustix::fs::syncfs(fs::File::open(&options.folder)?)?;
     for round in 1..=options.rounds {
         for (kind, system) in &mut systems {
+            if table::is_outclassed(*kind, load.peers, &measured) {
+                continue;
+            }
             measure(load, *kind, round, system, options, progress, &mut measured)?;
         }
     }

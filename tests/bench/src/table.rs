@@ -11,6 +11,21 @@ use serde_json::{Value, json as object};
 use super::sample::{Better, Metric, Sample, median};
 use super::system::Kind;
 
+/// Factor between two setups of the peer that the noise of one round does not explain.
+const CLEAR_LEAD: f64 = 1.5;
+
+/// True if `kind` is one of `peers`, and is clearly behind another of them in every metric.
+pub fn is_outclassed(kind: Kind, peers: &[Kind], samples: &[(Kind, Sample)]) -> bool {
+    let mut rows = Vec::new();
+    collect("", kind, samples.to_vec(), &mut rows);
+    rows.retain(|row| row.samples.contains_key(&kind));
+    let is_beaten = |row: &Row| {
+        let mut leads = peers.iter().filter_map(|peer| row.ratio_to(*peer, kind));
+        leads.any(|lead| lead >= CLEAR_LEAD)
+    };
+    peers.contains(&kind) && !rows.is_empty() && rows.iter().all(is_beaten)
+}
+
 /// One metric with the samples of each server.
 pub struct Row {
     /// Load that the metric belongs to.
@@ -109,7 +124,7 @@ impl Row {
 /// Table in markdown, after a line about the machine.
 pub fn markdown(rows: &[Row], rounds: usize) -> String {
     let mut out = format!(
-        "{}. Medians of {rounds} rounds in turn, lowest and highest in parentheses.\n\n",
+        "{}. Medians of {rounds} rounds in turn, lowest and highest in parentheses; a figure without them was measured once.\n\n",
         machine()
     );
     out.push_str("| load | unit | peer | its figure | CPU ms each | Mailrook | CPU ms each | load generator CPU ms each | ratio | wanted |\n");
@@ -129,7 +144,7 @@ pub fn markdown(rows: &[Row], rounds: usize) -> String {
             };
             let has_own = counts && row.samples.contains_key(&row.own);
             let own_figure = if has_own {
-                spread(row.values(row.own))
+                spread(row, row.own)
             } else {
                 String::new()
             };
@@ -176,7 +191,7 @@ fn baseline_line(row: &Row) -> String {
     format!(
         "| the same, baseline | {} | | | | {} | {} | {} | {} | |\n",
         row.metric.unit,
-        spread(row.values(kind)),
+        spread(row, kind),
         cost(row.cost(kind, |s| s.server_cpu_ms_per_operation)),
         cost(row.cost(kind, |s| s.load_cpu_ms_per_operation)),
         row.ratio_of(kind)
@@ -189,12 +204,16 @@ fn peer_cells(row: &Row, kind: Kind, counts: bool) -> [String; 3] {
     let bold = |text: String| if counts { format!("**{text}**") } else { text };
     [
         kind.name().to_owned(),
-        bold(spread(row.values(kind))),
+        bold(spread(row, kind)),
         cost(row.cost(kind, |s| s.server_cpu_ms_per_operation)),
     ]
 }
 
-fn spread((middle, low, high): (f64, f64, f64)) -> String {
+fn spread(row: &Row, kind: Kind) -> String {
+    let (middle, low, high) = row.values(kind);
+    if row.samples.get(&kind).map(Vec::len) == Some(1) {
+        return figure(middle);
+    }
     format!("{} ({}–{})", figure(middle), figure(low), figure(high))
 }
 
@@ -272,6 +291,24 @@ pub fn json(rows: &[Row], rounds: usize) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_peer_that_clearly_loses_every_row_is_outclassed() {
+        let peers = [Kind::Mdbox, Kind::Maildir, Kind::MdboxZstd];
+        let mut samples = Vec::new();
+        for (kind, rate, ms, expected) in [
+            (Kind::Baseline, 99.0, 0.1, false),
+            (Kind::Mdbox, 10.0, 1.0, false),
+            (Kind::Maildir, 5.0, 1.2, false),
+            (Kind::MdboxZstd, 5.0, 2.0, true),
+            (Kind::Mailrook, 5.0, 2.0, false),
+        ] {
+            assert!(!is_outclassed(kind, &peers, &samples));
+            samples.push((kind, Sample::plain(Metric::rate("FETCH", "MB/s"), rate)));
+            samples.push((kind, Sample::plain(Metric::cost("SELECT", "ms"), ms)));
+            assert_eq!(is_outclassed(kind, &peers, &samples), expected, "{kind:?}");
+        }
+    }
 
     #[test]
     fn baseline_is_compared_with_the_peer_but_is_not_itself_a_peer() {

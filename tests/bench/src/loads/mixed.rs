@@ -22,7 +22,7 @@ use crate::callgrind::{Callgrind, Count};
 use crate::leaders::Role;
 use crate::mail_sets::realistic_mail;
 use crate::sample::{Meter, Metric, Sample};
-use crate::system::System;
+use crate::system::{Kind, System};
 
 const SESSIONS: usize = 30;
 pub(super) const MAILBOXES: usize = 15;
@@ -208,8 +208,16 @@ pub fn reading(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<S
     )?])
 }
 
-/// Implements [`super::Load::run`]. The peer runs the same load for both rows.
+/// Implements [`super::Load::run`]. The peer has no roles, so one run gives both of its rows.
 pub fn reading_three(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<Sample>> {
+    if system.kind != Kind::MailrookCluster {
+        let first = reading_realistic(system, 0, quick, round, AT_LEADER)?;
+        let second = Sample {
+            metric: AT_FOLLOWER,
+            ..first
+        };
+        return Ok(vec![first, second]);
+    }
     let mut measure = |role, first, metric| {
         system.at_role(role, |system| {
             reading_realistic(system, first, quick, round, metric)
