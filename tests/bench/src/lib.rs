@@ -168,6 +168,11 @@ fn run_load(
     rows: &mut Vec<Row>,
     progress: &mut dyn Write,
 ) -> io::Result<()> {
+    let is_single = options.only.is_empty() && loads::LONG.contains(&name);
+    let options = &Options {
+        rounds: if is_single { 1 } else { options.rounds },
+        ..options.clone()
+    };
     if let Some(load) = loads::ALL.iter().find(|load| load.name == name) {
         let kinds = kinds_of(load, options);
         let samples = match load.fresh {
@@ -331,7 +336,7 @@ mod tests {
 
     #[test]
     fn main_table_names_existing_loads() {
-        for main in loads::MAIN {
+        for main in loads::MAIN.iter().chain(loads::LONG) {
             assert!(list_loads().any(|(name, _)| name == *main), "{main}");
         }
     }

@@ -59,7 +59,7 @@ Usage: mailrook-bench [--only NAME… | --all] [--quick] [--peer-only | --mailro
   --baseline FILE  also measure this Mailrook binary, such as an earlier release
   --instructions   count Mailrook's instructions per operation with valgrind instead, for reading, mixed, lmtp-4k, append and lmtp-real;
                    needs neither the peer nor root; with --dir, the profiles stay there as callgrind.out.*
-  --rounds N       rounds of each (3)
+  --rounds N       rounds of each (3); without --only or --all, lmtp-real and import run once
   --json FILE      where the figures go (mailrook-bench.json)
   --dir DIR        where the mail lies while it runs; the disk under it is what is measured (a temporary folder)
 

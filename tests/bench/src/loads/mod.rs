@@ -81,13 +81,15 @@ pub const MAIN: &[&str] = &[
     "tls",
     "bodies",
     "first-sync-three",
-    "rare-word",
     "idle",
     "disk",
     "disk-text",
     "migrate",
     "import",
 ];
+
+/// Loads whose rounds are so long that the main table runs only one.
+pub(super) const LONG: &[&str] = &["lmtp-real", "import"];
 
 /// All loads, in the order of the table.
 pub const ALL: &[Load] = &[
