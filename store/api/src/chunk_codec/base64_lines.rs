@@ -5,6 +5,8 @@ use std::{num::NonZeroUsize, sync::LazyLock};
 use base64_next::{Engine, engine};
 use serde::{Deserialize, Serialize};
 
+use super::zeroed;
+
 /// Accepts only canonical padding and trailing bits, so decoding loses nothing.
 #[cfg(any(
     target_arch = "x86_64",
@@ -63,12 +65,20 @@ impl LineFormat {
         for line in rest.chunks(line_break.len() + self.line_len.get()) {
             chars.extend_from_slice(line.strip_prefix(line_break)?);
         }
-        BASE64.decode(chars).ok()
+        let mut bytes = zeroed(chars.len().div_ceil(4) * 3);
+        let len = BASE64.decode_slice(chars, &mut bytes).ok()?;
+        bytes.truncate(len);
+        Some(bytes)
     }
 
     /// Appends the piece that decodes to `bytes`.
     pub(super) fn encode(self, bytes: &[u8], text: &mut Vec<u8>) {
-        let chars = BASE64.encode(bytes).into_bytes();
+        let mut chars = zeroed(bytes.len().div_ceil(3) * 4);
+        BASE64
+            .encode_slice(bytes, &mut chars)
+            .expect("the buffer has the padded length");
+        let breaks_max = chars.len().div_ceil(self.line_len.get());
+        text.reserve(chars.len() + breaks_max * self.line_break().len());
         let (first, rest) = chars.split_at(self.first_len.min(chars.len()));
         text.extend_from_slice(first);
         for line in rest.chunks(self.line_len.get()) {

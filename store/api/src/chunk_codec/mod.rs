@@ -114,6 +114,12 @@ fn decode(chunk: &BodyChunk, wanted: usize) -> Result<Cow<'_, [u8]>, StoreError>
     }
 }
 
+/// Allocates an output buffer. `vec![0; len]` would call `calloc`, and jemalloc zeroes a large
+/// allocation by returning its pages to the kernel, so that each of them faults again.
+fn zeroed(len: usize) -> Vec<u8> {
+    [0_u8].repeat(len)
+}
+
 fn damaged(cause: &dyn Display) -> StoreError {
     StoreError::Internal(format!("cannot decompress a chunk of a body: {cause}"))
 }

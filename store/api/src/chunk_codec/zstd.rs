@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use mailrook_shard::BodyChunk;
 use zstd_safe::{CCtx, CParameter, DCtx};
 
-use super::damaged;
+use super::{damaged, zeroed};
 use crate::StoreError;
 
 /// Compression level of bodies. A change needs no feature level, but a part is shared only with
@@ -24,7 +24,7 @@ thread_local! {
 
 /// Returns `None` if the library cannot allocate memory.
 pub(super) fn compress(raw: &[u8]) -> Option<Vec<u8>> {
-    let mut frame = vec![0_u8; zstd_safe::compress_bound(raw.len())];
+    let mut frame = zeroed(zstd_safe::compress_bound(raw.len()));
     let len = COMPRESSOR.with_borrow_mut(|context| {
         context.set_parameter(CParameter::CompressionLevel(ZSTD_LEVEL))?;
         context.set_parameter(CParameter::MinMatch(MATCH_LEN_MIN))?;
@@ -38,7 +38,7 @@ pub(super) fn compress(raw: &[u8]) -> Option<Vec<u8>> {
 
 pub(super) fn decompress(frame: &[u8]) -> Result<Vec<u8>, StoreError> {
     let mut raw = match zstd_safe::get_frame_content_size(frame) {
-        Ok(Some(len)) if len <= BodyChunk::RAW_LEN as u64 => vec![0_u8; len as usize],
+        Ok(Some(len)) if len <= BodyChunk::RAW_LEN as u64 => zeroed(len as usize),
         _ => return Err(damaged(&"invalid zstd frame header")),
     };
     // The library fails unless the content has the stated size.
