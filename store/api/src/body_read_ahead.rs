@@ -137,7 +137,13 @@ impl BodyReadAhead {
         if let Poll::Ready(result) = futures::poll!(&mut read) {
             return result.map(served);
         }
-        if !is_planned {
+        let needs_window = is_planned && {
+            let state = &mut *self.state.lock();
+            !state
+                .prefetcher
+                .start_early(store, account, &state.plan, range.end)
+        };
+        if !needs_window {
             return read.await;
         }
         let slots = take_read_slots();

@@ -19,8 +19,12 @@ const SEQUENTIAL_KIB_MIN: u32 = 128;
 const BATCH_KIB_MAX: u32 = 512;
 
 /// Maximum number of batches that a command has requested but not reached. Reading a batch takes
-/// about twice as long as sending it.
-const BATCHES_MAX: usize = 2;
+/// two to three times as long as sending it.
+const BATCHES_MAX: usize = 3;
+
+/// Number of planned ranges from which prefetching replaces the first window. A window costs a
+/// thread switch per read, but on a slow disk its concurrency matters to a shorter plan.
+const LONG_PLAN_RANGES_MIN: usize = 3 * super::WINDOW_READS_MAX;
 
 /// Free memory for the batches of this process, in KiB. It is separate from the budget for reads
 /// from other nodes, which gain far more.
@@ -70,6 +74,24 @@ impl Prefetcher {
         };
         self.batches
             .pop_front_if(|batch| batch.ranges.iter().any(covers))
+    }
+
+    /// Starts prefetching a long plan after byte `after` of the current range. Returns false if a
+    /// window must read ahead instead, as it must once a batch has failed.
+    pub(super) fn start_early(
+        &mut self,
+        store: &dyn Mailstore,
+        account: AccountId,
+        plan: &Plan,
+        after: u32,
+    ) -> bool {
+        if plan.ranges.len() < LONG_PLAN_RANGES_MIN || self.requested_to != PlanPosition::default()
+        {
+            return false;
+        }
+        self.sequential_kib = SEQUENTIAL_KIB_MIN;
+        self.advance(store, account, plan, after);
+        !self.batches.is_empty()
     }
 
     /// Records a read of the current planned range up to byte `after`, and requests further batches.
