@@ -43,6 +43,12 @@ impl DetailPages {
         Ok(())
     }
 
+    /// Makes details that were read elsewhere the only page.
+    pub(crate) fn supply(&mut self, details: Vec<MessageDetail>) {
+        self.left = UidSet::new();
+        self.preloaded = (!details.is_empty()).then_some(details);
+    }
+
     /// Reads the next non-empty page; `None` after the last.
     pub(crate) async fn next(
         &mut self,

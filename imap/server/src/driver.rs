@@ -19,7 +19,7 @@ use tokio::time::Duration;
 use crate::{
     MailAccessContext, MailClientConnection,
     account::LoggedInAccount,
-    command::{self, append::AppendInProgress},
+    command::{self, append::AppendInProgress, fetch::FetchPipeline},
     command_result::{
         CommandError, CommandResult, TaggedResponse, end_reason_text, log_forced_close,
         store_error_reply,
@@ -290,6 +290,7 @@ impl ImapSession {
             Ok(()) => command::run(self, &tag, command).await,
             Err(failure) => Err(failure),
         };
+        FetchPipeline::end_command(self);
         self.finish_command(&tag, name, outcome, expunges).await?;
         self.client_info.registration.end_command();
         Ok(is_logout)

@@ -24,6 +24,7 @@ use crate::{
     client_info::ClientInfo,
     client_names::ClientNames,
     client_profile::ClientProfile,
+    command::fetch::FetchPipeline,
     command_result::{CommandError, TaggedResponse},
     notify::all_system_flags,
     sequence_map::SequenceMap,
@@ -119,6 +120,8 @@ pub(crate) struct SelectedMailbox {
     pub(crate) known_keywords: Vec<Keyword>,
     /// Saved search result, `$` (RFC 9051 §6.4.4.1). It may contain expunged messages.
     pub(crate) saved_search: UidSet,
+    /// Data that was read ahead for FETCH commands in the input buffer.
+    pub(crate) fetch_pipeline: Option<Box<FetchPipeline>>,
     /// Watch on the account; `None` after its back end has failed.
     pub(crate) watch: Option<AccountWatch>,
 }

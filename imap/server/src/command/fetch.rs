@@ -8,6 +8,7 @@ mod binary;
 mod body;
 mod item;
 mod page;
+mod pipeline;
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -18,14 +19,15 @@ use mailrook_imap_proto::{
 };
 use mailrook_store_api::{
     BodyReadAhead, Mailstore, StoreError,
-    shard::{LEVEL_EMAILS, MessageIndexEntry, StoreFlagsResult, account_operation},
+    shard::{LEVEL_EMAILS, MessageDetail, MessageIndexEntry, StoreFlagsResult, account_operation},
 };
 use mailrook_types::{
-    FlagUpdate, Flags, MessageId, ModSeq, Rights, SystemFlags, ThreadId, Uid, UidSet,
+    AccountId, FlagUpdate, Flags, MessageId, ModSeq, Rights, SystemFlags, ThreadId, Uid, UidSet,
 };
 use tokio::time::Instant;
 
 pub(super) use self::body::{FetchedMessage, SectionBytes};
+pub(crate) use self::pipeline::FetchPipeline;
 use self::{
     item::ItemPrinter,
     page::{DETAIL_PAGE, Page, PageReader},
@@ -57,7 +59,22 @@ const FLAGS_PAGE: u32 = 16_384;
 /// does not stay that long.
 const PAGE_AGE_MAX: Duration = Duration::from_secs(10);
 
+/// Executes a client's command, and reads ahead for those that follow it.
 pub(crate) async fn run(session: &mut ImapSession, fetch: &FetchCommand) -> CommandResult {
+    let mut pipeline = FetchPipeline::begin_command(session, fetch).await?;
+    let result = send(session, fetch, pipeline.as_deref_mut()).await;
+    if let Some(selected) = &mut session.selected {
+        selected.fetch_pipeline = pipeline;
+    }
+    result
+}
+
+/// Sends the FETCH responses for a command or a notification.
+pub(crate) async fn send(
+    session: &mut ImapSession,
+    fetch: &FetchCommand,
+    pipeline: Option<&mut FetchPipeline>,
+) -> CommandResult {
     if fetch.changed_since.is_some() || fetch.items.contains(&FetchItem::ModSeq) {
         session.enable_condstore();
     }
@@ -96,9 +113,10 @@ pub(crate) async fn run(session: &mut ImapSession, fetch: &FetchCommand) -> Comm
         condstore: session.enabled.condstore,
         plan: FetchPlan::new(fetch, session.enabled.uid_only),
         threads: HashMap::new(),
+        planned_bodies: None,
         problem: None,
     };
-    let fetched = fetcher.run(&uids).await;
+    let fetched = fetcher.run(&uids, pipeline).await;
     let (out, problem) = (fetcher.out, fetcher.problem);
     // The buffered output of `stream` follows everything already sent from `out`, so the order is
     // preserved.
@@ -245,13 +263,19 @@ struct Fetcher<'s> {
     plan: FetchPlan<'s>,
     /// Thread id of each message in the current page, if THREADID is requested.
     threads: HashMap<MessageId, ThreadId>,
+    /// Read-ahead that the command shares with other pipelined commands.
+    planned_bodies: Option<&'s BodyReadAhead>,
     /// Error response to send instead of OK when the command completes.
     problem: Option<TaggedResponse>,
 }
 
 impl<'s> Fetcher<'s> {
     /// Fetches messages. Returns true if some of them no longer exist.
-    async fn run(&mut self, uids: &UidSet) -> Result<bool, CommandError> {
+    async fn run(
+        &mut self,
+        uids: &UidSet,
+        pipeline: Option<&'s mut FetchPipeline>,
+    ) -> Result<bool, CommandError> {
         // A right that is granted during the command does not apply to it, because pages are read
         // ahead.
         self.plan.sets_seen = self.marks_seen();
@@ -262,7 +286,21 @@ impl<'s> Fetcher<'s> {
         if self.plan.flags_alone {
             return self.flags(uids).await;
         }
-        let reader = self.page_reader();
+        let mut reader = self.page_reader();
+        if let Some(pipeline) = pipeline {
+            // The session may have learned of expunges since the details were read.
+            let existing = uids.difference(&self.selected.unreported_expunges);
+            if let Some(details) = pipeline.details(&existing) {
+                self.planned_bodies = Some(&pipeline.bodies);
+                reader.preloads_details = false;
+                let requested = (!uids.is_empty()).then(|| uids.clone());
+                let Some(mut page) = reader.read(requested).await? else {
+                    return Ok(false);
+                };
+                page.details.supply(details);
+                return self.batch(page).await;
+            }
+        }
         let mut pages = uid_pages(uids, self.page_len());
         let mut next = reader.read(pages.next()).await?;
         let (mut missing, mut is_slow) = (false, false);
@@ -451,20 +489,16 @@ impl<'s> Fetcher<'s> {
             // A message that only one of the two reads has found was expunged between them.
             details.retain(|detail| entries.is_none() || entry_of(detail.uid).is_some());
             found += details.len() as u64;
-            let read_ahead = BodyReadAhead::default();
+            let own = BodyReadAhead::default();
+            let read_ahead = self.planned_bodies.unwrap_or(&own);
             let (context, account) = (self.context, self.selected.account);
-            if self.plan.needs_bytes {
-                for detail in &details {
-                    let mut message = FetchedMessage::new(context, &read_ahead, account, detail);
-                    if self.plan.header_only {
-                        message.read_header_only();
-                    }
-                    message.plan_items(&self.plan.fetch.items);
-                }
+            if self.planned_bodies.is_none() {
+                self.plan
+                    .plan_bodies(context, read_ahead, account, details.iter());
             }
             for detail in &details {
                 let entry = entry_of(detail.uid);
-                let message = FetchedMessage::new(context, &read_ahead, account, detail);
+                let message = FetchedMessage::new(context, read_ahead, account, detail);
                 // A page of large messages can take a long time, so recheck the rights.
                 self.selected.refresh_rights(self.store).await?;
                 let marked = marked.is_some_and(|marked| marked.changed.contains(detail.uid));
@@ -643,6 +677,26 @@ impl<'s> Fetcher<'s> {
 }
 
 impl FetchPlan<'_> {
+    /// Registers the reads that the items will need of these messages.
+    fn plan_bodies<'d>(
+        &self,
+        context: &MailAccessContext,
+        read_ahead: &BodyReadAhead,
+        account: AccountId,
+        details: impl Iterator<Item = &'d MessageDetail>,
+    ) {
+        if !self.needs_bytes {
+            return;
+        }
+        for detail in details {
+            let mut message = FetchedMessage::new(context, read_ahead, account, detail);
+            if self.header_only {
+                message.read_header_only();
+            }
+            message.plan_items(&self.fetch.items);
+        }
+    }
+
     /// Decodes as much of a message's details as the items need.
     fn decode_details(&self, message: &mut FetchedMessage<'_>) -> Result<(), CommandError> {
         if self.detail >= Some(DetailUse::Head) {

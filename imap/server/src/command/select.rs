@@ -81,6 +81,7 @@ pub(crate) async fn run(session: &mut ImapSession, select: &SelectCommand) -> Co
         announced: None,
         known_keywords: status.keywords.clone(),
         saved_search: UidSet::new(),
+        fetch_pipeline: None,
         watch: Some(watch),
     };
     send_mailbox_state(session, &selected, &status);

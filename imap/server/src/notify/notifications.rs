@@ -358,7 +358,7 @@ impl ImapSession {
             .as_ref()
             .map(|selected| selected.fetch.clone());
         let fetch = fetch_of(&notifications.unfetched, items.unwrap_or_default());
-        match Box::pin(fetch::run(self, &fetch)).await {
+        match Box::pin(fetch::send(self, &fetch, None)).await {
             // Do not retry because of an unreadable message.
             Ok(_) | Err(CommandError::Refused(_)) => {}
             Err(failure) => return Err(failure),

@@ -71,6 +71,56 @@ async fn read_ahead_batches_only_the_chunks_that_are_not_cached() {
     assert!(reads <= 20, "{reads} reads");
 }
 
+#[tokio::test(start_paused = true)]
+async fn pipelined_fetches_share_reads_and_get_the_same_responses() {
+    let rig = Rig::new().await;
+    fill(&rig).await;
+    let mut imap = rig.selected().await;
+    for (items, queries) in [("BODY.PEEK[]", 1), ("(FLAGS BODY.PEEK[TEXT])", 101)] {
+        let command = |n| format!("a{n} UID FETCH {n} {items}\r\n");
+        let mut expected = Vec::new();
+        for n in (1..=101).rev() {
+            imap.send(command(n).as_bytes()).await;
+            expected.extend(imap.lines_until(&format!("a{n} ")).await);
+        }
+        let before = (rig.twin.mail_queries(), rig.twin.body_reads());
+        let commands: String = (1..=101).rev().map(command).collect();
+        imap.send(commands.as_bytes()).await;
+        assert!(imap.lines_until("a1 ").await == expected, "{items}");
+        assert_eq!(rig.twin.mail_queries() - before.0, queries, "{items}");
+        let reads = rig.twin.body_reads() - before.1;
+        assert!(reads <= 20, "{items}: {reads} reads");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pipelined_fetch_omits_a_message_known_to_be_expunged() {
+    let rig = Rig::new().await;
+    // The first message does not fit in the connection's buffers.
+    rig.add_raw([message(1, 1_500), message(2, 1)]).await;
+    let (mut imap, mut other) = (rig.selected().await, rig.selected().await);
+    imap.send(b"a1 FETCH 1 BODY.PEEK[]\r\na2 FETCH 2 BODY.PEEK[]\r\n")
+        .await;
+    imap.line().await.unwrap();
+    other.play("C: b1 MOVE 2 Trash\nS~ b1 OK ...").await;
+    imap.lines_until("a1 OK").await;
+    imap.play("S: a2 OK [EXPUNGEISSUED] ...").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fetch_shares_no_read_from_before_its_arrival() {
+    let rig = Rig::new().await;
+    rig.add_numbered(2).await;
+    let (mut imap, mut other) = (rig.selected().await, rig.selected().await);
+    // The second command is refused, and the third is incomplete.
+    imap.send(b"a1 FETCH 1:2 ENVELOPE\r\na2 FETCH 9 ENVELOPE\r\na3 FETCH 2 ENVELOPE")
+        .await;
+    imap.lines_until("a2 BAD").await;
+    other.play("C: b1 MOVE 2 Trash\nS~ b1 OK ...").await;
+    imap.send(b"\r\n").await;
+    imap.play("S: a3 OK [EXPUNGEISSUED] ...").await;
+}
+
 #[tokio::test]
 async fn a_short_fetch_prefetches_nothing() {
     let rig = Rig::new().await;
