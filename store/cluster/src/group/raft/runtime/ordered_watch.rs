@@ -1,133 +1,182 @@
-//! Wrapper for Tokio's watch channel that wakes waiters in a deterministic order during
-//! simulations.
+//! Watch channel with a single list of waiters.
 //!
-//! Tokio shards its watchers across several lists and wakes them in random order. Outside a
-//! simulation, this behaves exactly like Tokio's channel.
+//! Tokio's channel spreads its waiters over eight lists at random. That makes a simulation
+//! nondeterministic, and takes eight locks for each of the many values that openraft sends per
+//! entry, mostly to nobody.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst},
+};
 
-use futures::FutureExt;
 use openraft::{
     OptionalSend,
     async_runtime::watch::{self, RecvError, SendError},
 };
-use tokio::{
-    sync::{Notify, watch as tokio_watch},
-    task::unconstrained,
-};
-
-use crate::simulation;
+use parking_lot::{RwLock, RwLockReadGuard};
+use tokio::{sync::Notify, task::coop::cooperative};
 
 /// Watch channel implementation for openraft.
 pub(crate) struct OrderedWatch;
 
 /// Sending half of the watch channel.
-pub(crate) struct OrderedSender<T> {
-    inner: tokio_watch::Sender<T>,
-    /// Notified after each change, and when the last sender is dropped. Only simulations wait for it.
-    changed: Arc<Notify>,
-}
+pub(crate) struct OrderedSender<T>(Arc<Channel<T>>);
 
 /// Receiving half of the watch channel.
 pub(crate) struct OrderedReceiver<T> {
-    inner: tokio_watch::Receiver<T>,
-    changed: Arc<Notify>,
+    channel: Arc<Channel<T>>,
+    seen_version: u64,
+}
+
+struct Channel<T> {
+    value: RwLock<T>,
+    /// Incremented under the value's write lock.
+    version: AtomicU64,
+    senders: AtomicUsize,
+    receivers: AtomicUsize,
+    /// Notified after each change, and when the last sender is dropped.
+    changed: Notify,
+}
+
+impl<T> Channel<T> {
+    /// Waits for a version after `seen`, and returns it.
+    async fn next_version(&self, seen: u64) -> Result<u64, RecvError> {
+        loop {
+            // It receives `notify_waiters` from now on, even before its first poll.
+            let notified = self.changed.notified();
+            // Read before the version, so that the last value is not missed.
+            let is_closed = self.senders.load(SeqCst) == 0;
+            let version = self.version.load(SeqCst);
+            if version != seen {
+                return Ok(version);
+            }
+            if is_closed {
+                return Err(RecvError(()));
+            }
+            notified.await;
+        }
+    }
+}
+
+impl<T> OrderedReceiver<T> {
+    fn new(channel: &Arc<Channel<T>>, seen_version: u64) -> OrderedReceiver<T> {
+        channel.receivers.fetch_add(1, SeqCst);
+        OrderedReceiver {
+            channel: Arc::clone(channel),
+            seen_version,
+        }
+    }
 }
 
 impl<T> Clone for OrderedSender<T> {
     fn clone(&self) -> Self {
-        OrderedSender {
-            inner: self.inner.clone(),
-            changed: Arc::clone(&self.changed),
-        }
+        self.0.senders.fetch_add(1, SeqCst);
+        OrderedSender(Arc::clone(&self.0))
     }
 }
 
 impl<T> Clone for OrderedReceiver<T> {
     fn clone(&self) -> Self {
-        OrderedReceiver {
-            inner: self.inner.clone(),
-            changed: Arc::clone(&self.changed),
-        }
+        OrderedReceiver::new(&self.channel, self.seen_version)
     }
 }
 
 impl<T> Drop for OrderedSender<T> {
     fn drop(&mut self) {
-        // The waiters run after this drop is finished.
-        self.changed.notify_waiters();
+        if self.0.senders.fetch_sub(1, SeqCst) == 1 {
+            self.0.changed.notify_waiters();
+        }
+    }
+}
+
+impl<T> Drop for OrderedReceiver<T> {
+    fn drop(&mut self) {
+        self.channel.receivers.fetch_sub(1, SeqCst);
     }
 }
 
 impl watch::Watch for OrderedWatch {
     type Sender<T: OptionalSend + Sync> = OrderedSender<T>;
     type Receiver<T: OptionalSend + Sync> = OrderedReceiver<T>;
-    type Ref<'a, T: OptionalSend + 'a> = tokio_watch::Ref<'a, T>;
+    type Ref<'a, T: OptionalSend + 'a> = RwLockReadGuard<'a, T>;
 
     fn channel<T: OptionalSend + Sync>(init: T) -> (OrderedSender<T>, OrderedReceiver<T>) {
-        let (sender, receiver) = tokio_watch::channel(init);
-        let changed = Arc::new(Notify::new());
-        let sender = OrderedSender {
-            inner: sender,
-            changed: Arc::clone(&changed),
-        };
-        let receiver = OrderedReceiver {
-            inner: receiver,
-            changed,
-        };
-        (sender, receiver)
+        let channel = Arc::new(Channel {
+            value: RwLock::new(init),
+            version: AtomicU64::new(0),
+            senders: AtomicUsize::new(1),
+            receivers: AtomicUsize::new(0),
+            changed: Notify::new(),
+        });
+        let receiver = OrderedReceiver::new(&channel, 0);
+        (OrderedSender(channel), receiver)
     }
 }
 
 impl<T: Send + Sync> watch::WatchSender<OrderedWatch, T> for OrderedSender<T> {
-    fn send(&self, value: T) -> Result<(), SendError<T>> {
-        let sent = self.inner.send(value);
-        self.changed.notify_waiters();
-        sent.map_err(|error| SendError(error.0))
+    fn send(&self, mut value: T) -> Result<(), SendError<T>> {
+        if self.0.receivers.load(SeqCst) == 0 {
+            return Err(SendError(value));
+        }
+        // The old value is dropped outside the lock.
+        self.send_if_modified(|current: &mut T| {
+            std::mem::swap(current, &mut value);
+            true
+        });
+        Ok(())
     }
 
     fn send_if_modified<F: FnOnce(&mut T) -> bool>(&self, modify: F) -> bool {
-        let modified = self.inner.send_if_modified(modify);
-        if modified {
-            self.changed.notify_waiters();
+        let mut value = self.0.value.write();
+        if !modify(&mut value) {
+            return false;
         }
-        modified
+        self.0.version.fetch_add(1, SeqCst);
+        drop(value);
+        self.0.changed.notify_waiters();
+        true
     }
 
-    fn borrow_watched(&self) -> tokio_watch::Ref<'_, T> {
-        self.inner.borrow()
+    fn borrow_watched(&self) -> RwLockReadGuard<'_, T> {
+        self.0.value.read()
     }
 
     fn subscribe(&self) -> OrderedReceiver<T> {
-        OrderedReceiver {
-            inner: self.inner.subscribe(),
-            changed: Arc::clone(&self.changed),
-        }
+        OrderedReceiver::new(&self.0, self.0.version.load(SeqCst))
     }
 }
 
 impl<T: Send + Sync> watch::WatchReceiver<OrderedWatch, T> for OrderedReceiver<T> {
     async fn changed(&mut self) -> Result<(), RecvError> {
-        if !simulation::is_active() {
-            return self.inner.changed().await.map_err(|_| RecvError(()));
-        }
-        loop {
-            let notified = self.changed.notified();
-            tokio::pin!(notified);
-            notified.as_mut().enable();
-            // Bypass Tokio's cooperative budget, because a deferred poll would never be retried.
-            if let Some(changed) = unconstrained(self.inner.changed()).now_or_never() {
-                return changed.map_err(|_| RecvError(()));
-            }
-            notified.await;
-        }
+        self.seen_version = cooperative(self.channel.next_version(self.seen_version)).await?;
+        Ok(())
     }
 
-    fn borrow_watched(&self) -> tokio_watch::Ref<'_, T> {
-        self.inner.borrow()
+    fn borrow_watched(&self) -> RwLockReadGuard<'_, T> {
+        self.channel.value.read()
     }
 
-    fn borrow_and_update(&mut self) -> tokio_watch::Ref<'_, T> {
-        self.inner.borrow_and_update()
+    fn borrow_and_update(&mut self) -> RwLockReadGuard<'_, T> {
+        let value = self.channel.value.read();
+        self.seen_version = self.channel.version.load(SeqCst);
+        value
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    type Suite = openraft::rt::testing::Suite<super::super::RaftRuntime>;
+
+    #[tokio::test(start_paused = true)]
+    async fn passes_the_conformance_tests_of_openraft() {
+        Suite::test_watch_init_value().await;
+        Suite::test_watch_overwrite_init_value().await;
+        Suite::test_watch_send_error_no_receiver().await;
+        Suite::test_watch_send_if_modified().await;
+        Suite::test_watch_wait_until_ge().await;
+        Suite::test_watch_changed_marks_as_seen().await;
+        Suite::test_watch_borrow_and_update_marks_seen().await;
+        Suite::test_watch_multiple_receivers().await;
+        Suite::test_watch_subscribe().await;
     }
 }
