@@ -6,6 +6,7 @@
 //! module and the log codec.
 
 pub(crate) mod catch_up;
+mod commit_pacer;
 mod group_calls;
 mod group_log;
 mod leases;

@@ -24,6 +24,7 @@ use tokio::{sync::mpsc, time::Instant};
 
 use super::{
     catch_up::CommitMonitor,
+    commit_pacer::CommitPacer,
     peer_calls,
     replica_state::ReplicaState,
     replication_backlog::{BacklogShare, ReplicationBacklog},
@@ -170,7 +171,7 @@ impl ReplicaClient {
 }
 
 /// Last entry that a follower has once it has accepted `request`.
-fn last_log_id(request: &AppendEntriesRequest<RaftTypes>) -> Option<LogId> {
+pub(super) fn last_log_id(request: &AppendEntriesRequest<RaftTypes>) -> Option<LogId> {
     let last = request.entries.last().map(|entry| entry.log_id);
     last.or(request.prev_log_id)
 }
@@ -182,17 +183,18 @@ type SentRequest = (Option<LogId>, BacklogShare);
 /// requests in flight.
 async fn forward_requests<S>(
     shard: ShardId,
-    mut input: S,
+    input: S,
     outgoing: mpsc::Sender<Bytes>,
     sent_requests: mpsc::UnboundedSender<SentRequest>,
     backlog: ReplicationBacklog,
 ) where
     S: Stream<Item = AppendEntriesRequest<RaftTypes>> + Unpin,
 {
+    let mut requests = CommitPacer::new(shard, input);
     loop {
         let request = tokio::select! {
             biased;
-            request = input.next() => request,
+            request = requests.next_request() => request,
             // The responses are no longer wanted, or the connection has ended.
             () = sent_requests.closed() => return,
             () = outgoing.closed() => return,
@@ -200,7 +202,16 @@ async fn forward_requests<S>(
         let Some(request) = request else { return };
         let item = wire::encode_append(shard, &request);
         let sent = (last_log_id(&request), backlog.add(item.len()));
-        if sent_requests.send(sent).is_err() || outgoing.send(item).await.is_err() {
+        if sent_requests.send(sent).is_err() {
+            return;
+        }
+        let is_sent = tokio::select! {
+            biased;
+            result = outgoing.send(item) => result.is_ok(),
+            // A pending `input` holds a lock that openraft needs for its next stream.
+            () = sent_requests.closed() => false,
+        };
+        if !is_sent {
             return;
         }
     }
