@@ -349,3 +349,32 @@ async fn write_within(
 fn closed() -> io::Error {
     io::ErrorKind::NotConnected.into()
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn long_output_to_a_fast_client_yields_and_is_sent_once() {
+        let (server, mut client) = Stream::duplex(4 * FLUSH_LEN);
+        let mut stream = BufferedStream::new(server, Duration::from_secs(60));
+        let mut sent: Vec<u8> = Vec::new();
+        let mut yielded_after: Vec<usize> = Vec::new();
+        for number in 0..9_u8 {
+            let piece = vec![number; FLUSH_LEN / 4];
+            sent.extend_from_slice(&piece);
+            // A call that yields is cancelled there.
+            match stream.send(&piece).now_or_never() {
+                Some(result) => result.unwrap(),
+                None => yielded_after.push(sent.len()),
+            }
+        }
+        assert_eq!(yielded_after, [FLUSH_LEN, 2 * FLUSH_LEN]);
+        stream.close().await;
+        let mut received: Vec<u8> = Vec::new();
+        client.read_to_end(&mut received).await.unwrap();
+        assert!(received == sent, "{} bytes", received.len());
+    }
+}
