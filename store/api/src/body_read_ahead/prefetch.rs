@@ -154,3 +154,92 @@ impl Batch {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use mailrook_shard::{
+        AccountOperation, AccountOperationReply, AppendResult, CommandRefusal,
+        DeliveryAckConfirmation, DeliveryOutcome, MaildropLockCommand, ShardAnswer, ShardQuery,
+    };
+
+    use super::*;
+    use crate::{
+        AccountWatch, AppendRequest, BodyReadAhead, DeliveryRequest, MaildropLockOutcome,
+        MessageLocation, OperationTracker, PreparedActions, RestoreRequest, SearchIndex,
+        StoreError, StoreFuture,
+    };
+
+    /// Store that only starts prefetches.
+    struct PrefetchStore {
+        has_replica: bool,
+    }
+
+    macro_rules! unused_calls {
+        ($($name:ident($($argument:ty),*) -> $reply:ty;)*) => {$(
+            fn $name(&self, $(_: $argument),*) -> StoreFuture<'_, $reply> {
+                unreachable!()
+            }
+        )*};
+    }
+
+    impl Mailstore for PrefetchStore {
+        fn prefetch_bodies(
+            &self,
+            _account: AccountId,
+            _ranges: Vec<(BlobHash, Range<u32>)>,
+        ) -> Option<BoxFuture<'static, Vec<Bytes>>> {
+            let bodies = std::future::pending::<Vec<Bytes>>().boxed();
+            self.has_replica.then_some(bodies)
+        }
+
+        fn search_index(&self) -> &SearchIndex {
+            unreachable!()
+        }
+
+        unused_calls! {
+            open_operation_sequence() -> OperationTracker;
+            execute_operation(&mut OperationTracker, AccountId, AccountOperation)
+                -> Result<AccountOperationReply, CommandRefusal>;
+            append(&mut OperationTracker, AccountId, AppendRequest)
+                -> Result<AppendResult, CommandRefusal>;
+            replace(&mut OperationTracker, AccountId, MessageLocation, AppendRequest)
+                -> Result<AppendResult, CommandRefusal>;
+            restore(&mut OperationTracker, AccountId, RestoreRequest)
+                -> Result<AppendResult, CommandRefusal>;
+            deliver(&mut OperationTracker, DeliveryRequest)
+                -> Vec<Result<DeliveryOutcome, StoreError>>;
+            deliver_with_sieve(&mut OperationTracker, DeliveryRequest, Vec<Option<PreparedActions>>)
+                -> Vec<Result<DeliveryOutcome, StoreError>>;
+            confirm_delivery_acks(Vec<DeliveryAckConfirmation>) -> ();
+            flush_confirmations(Vec<DeliveryAckConfirmation>) -> ();
+            update_maildrop_lock(MaildropLockCommand) -> Result<MaildropLockOutcome, CommandRefusal>;
+            query(AccountId, ShardQuery) -> ShardAnswer;
+            read_body(AccountId, BlobHash, u32, u32) -> Bytes;
+            watch_account(AccountId) -> AccountWatch;
+            has_feature_level(u32) -> bool;
+        }
+    }
+
+    #[test]
+    fn only_a_long_plan_starts_early_and_only_once() {
+        for (ranges, has_replica, batches) in [
+            (LONG_PLAN_RANGES_MIN, true, BATCHES_MAX),
+            (LONG_PLAN_RANGES_MIN - 1, true, 0),
+            (LONG_PLAN_RANGES_MIN, false, 0),
+        ] {
+            let reader = BodyReadAhead::default();
+            for _ in 0..ranges {
+                reader.plan(BlobHash([1; 32]), 10, 0..10);
+            }
+            let plan = reader.state.into_inner().plan;
+            let store = PrefetchStore { has_replica };
+            let mut prefetcher = Prefetcher::default();
+            for expected in [batches > 0, false] {
+                let has_started = prefetcher.start_early(&store, AccountId(1), &plan, 10);
+                assert_eq!(has_started, expected, "{ranges} ranges");
+                assert_eq!(prefetcher.batches.len(), batches, "{ranges} ranges");
+            }
+        }
+    }
+}
