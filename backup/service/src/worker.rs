@@ -35,6 +35,10 @@ const LOG_PART_BYTES: usize = 8 << 20;
 /// its commit index every 1.5 s.
 const APPLIED_WITHIN: Duration = Duration::from_secs(10);
 
+/// Time in which a follower of a busy shard learns the commit index. Archiving earlier would put
+/// the last entries in a second file.
+const COMMIT_DELAY_MAX: Duration = Duration::from_millis(100);
+
 /// Maximum number of results that the coordinator has not fetched yet; the oldest are dropped.
 const TASKS_MAX: usize = 256;
 
@@ -274,6 +278,9 @@ impl BackupWorker {
             None => self.archive_end(&writer, shard, timeline)?,
         };
         let (first, begun) = (archived.index, Instant::now());
+        while group.status().applied_index < until && begun.elapsed() < COMMIT_DELAY_MAX {
+            std::thread::sleep(COMMIT_DELAY_MAX / 10);
+        }
         loop {
             match self
                 .node
