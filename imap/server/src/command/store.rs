@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use mailrook_bayes::UserMailAction;
 use mailrook_imap_proto::{
-    command::StoreCommand, response::ImapResponseCode, writer::ImapResponseWriter,
+    command::{SequenceBound, SequenceSet, StoreCommand},
+    response::ImapResponseCode,
+    writer::ImapResponseWriter,
 };
 use mailrook_store_api::shard::{LEVEL_UNDELETE, StoreFlagsResult, account_operation};
 use mailrook_types::{FlagUpdate, Flags, Rights, SystemFlags, UidSet};
@@ -30,16 +32,9 @@ pub(crate) async fn run(session: &mut ImapSession, store: &StoreCommand) -> Comm
     if session.selected()?.read_only {
         return Err(read_only_reply().into());
     }
-    if store.silent {
-        // Send other sessions' changes first, so that they are not mistaken for this command's,
-        // which returns no flags.
-        session.send_changes(ExpungeReporting::Deferred).await?;
-    }
-    let selected = session.selected()?;
-    let uids = selected.resolve(&store.set, store.by_uid)?;
-    let stored = match selected.rights.contains(ALL_FLAGS_RIGHTS) {
-        true => change(session, &uids, store).await?,
-        false => Box::pin(change_permitted(session, &uids, store)).await?,
+    let (uids, stored) = match try_silent_store(session, store).await? {
+        Some(done) => done,
+        None => store_flags(session, store).await?,
     };
     let context = Arc::clone(&session.context);
     let selected = session.selected()?;
@@ -80,6 +75,60 @@ pub(crate) async fn run(session: &mut ImapSession, store: &StoreCommand) -> Comm
         TaggedResponse::ok("conditional STORE failed for some messages")
             .with_code(ImapResponseCode::Modified(modified)),
     )
+}
+
+/// Tries a silent STORE of one message without reading other sessions' changes first, on the
+/// condition that the client knows the message's flags. Returns `None` if it has had no effect.
+///
+/// With several messages, the condition could fail for only some, and STORE would not be atomic.
+async fn try_silent_store(
+    session: &mut ImapSession,
+    store: &StoreCommand,
+) -> Result<Option<(UidSet, StoreFlagsResult)>, CommandError> {
+    let selected = session.selected()?;
+    if !store.silent
+        || store.unchanged_since.is_some()
+        || !is_single_number(&store.set)
+        || !selected.rights.contains(ALL_FLAGS_RIGHTS)
+    {
+        return Ok(None);
+    }
+    let uids = selected.resolve_existing(&store.set, store.by_uid);
+    if uids.is_empty() {
+        return Ok(None);
+    }
+    let conditional = StoreCommand {
+        unchanged_since: Some(selected.known_mod_seq),
+        ..store.clone()
+    };
+    let stored = change(session, &uids, &conditional).await?;
+    Ok(stored.modified.is_empty().then_some((uids, stored)))
+}
+
+fn is_single_number(set: &SequenceSet) -> bool {
+    let SequenceSet::Ranges(ranges) = set else {
+        return false;
+    };
+    matches!(ranges[..], [one] if one.start == one.end && one.end != SequenceBound::Largest)
+}
+
+/// Changes the flags, and returns the messages that the command refers to.
+async fn store_flags(
+    session: &mut ImapSession,
+    store: &StoreCommand,
+) -> Result<(UidSet, StoreFlagsResult), CommandError> {
+    if store.silent {
+        // Send other sessions' changes first, so that they are not mistaken for this command's,
+        // which returns no flags.
+        session.send_changes(ExpungeReporting::Deferred).await?;
+    }
+    let selected = session.selected()?;
+    let uids = selected.resolve(&store.set, store.by_uid)?;
+    let stored = match selected.rights.contains(ALL_FLAGS_RIGHTS) {
+        true => change(session, &uids, store).await?,
+        false => Box::pin(change_permitted(session, &uids, store)).await?,
+    };
+    Ok((uids, stored))
 }
 
 async fn change(

@@ -33,7 +33,8 @@ async fn an_operation_without_concurrent_changes_reads_none() {
         let lines = run(&rig, &mut client, r"STORE 1 +FLAGS (\Seen)", 1).await;
         assert_eq!(lines, [r"* 1 FETCH (FLAGS (\Seen))"]);
     }
-    run(&rig, &mut client, r"STORE 2 +FLAGS.SILENT (\Seen)", 1).await;
+    run(&rig, &mut client, r"STORE 2 +FLAGS.SILENT (\Seen)", 0).await;
+    run(&rig, &mut client, r"STORE 1:2 +FLAGS.SILENT (\Draft)", 1).await;
     run(&rig, &mut client, "EXPUNGE", 0).await;
     assert!(run(&rig, &mut client, "NOOP", 1).await.is_empty());
 }
@@ -48,6 +49,21 @@ async fn an_operation_reports_concurrent_changes() {
         rig.add_numbered(1).await;
         let lines = run(&rig, &mut client, command, queries).await;
         assert_eq!(lines[0], format!("* {messages} EXISTS"), "{command}");
+    }
+}
+
+#[tokio::test]
+async fn a_silent_store_does_not_hide_another_sessions_change() {
+    for set in ["1", "2", "1:2"] {
+        let rig = Rig::new().await;
+        rig.add_numbered(2).await;
+        let (mut client, mut other) = (rig.selected().await, rig.selected().await);
+        run(&rig, &mut other, r"STORE 1 +FLAGS (\Flagged)", 1).await;
+        let store = format!(r"STORE {set} +FLAGS.SILENT (\Seen)");
+        let lines = run(&rig, &mut client, &store, 1).await;
+        assert_eq!(lines, [r"* 1 FETCH (FLAGS (\Flagged))"], "{set}");
+        let script = format!("C: s1 SEARCH {set} UNSEEN\nS: * SEARCH\nS: s1 OK ...");
+        client.play(&script).await;
     }
 }
 

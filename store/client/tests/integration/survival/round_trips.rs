@@ -290,13 +290,13 @@ async fn barrier_or_commit_covers_the_commands_that_arrived_before_it() {
             ("FETCH 1 BODY.PEEK[]", 20, 1),
             ("STORE 1 +FLAGS (\\Seen)", 1, 0),
             ("STORE 1:20 +FLAGS (Work)", 1, 0),
+            ("STORE 2 +FLAGS.SILENT (\\Seen)", 1, 0),
             // It reads the changes of other sessions before it writes.
-            ("STORE 2 +FLAGS.SILENT (\\Seen)", 1, 1),
+            ("STORE 3:4 +FLAGS.SILENT (\\Seen)", 1, 1),
         ] {
             let passed = barriers(&front, &mut imap, command, count).await;
             assert_eq!(passed, expected, "{command}, at the leader: {is_leader}");
         }
-        // The first command's two queries are concurrent.
         assert!(barriers(&front, &mut imap, "FETCH 1:20 ALL", 20).await <= 2);
         front.cluster.end();
     }
