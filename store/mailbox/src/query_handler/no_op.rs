@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use mailrook_kv::ReadView;
-use mailrook_types::{AccountId, FlagUpdate, MailboxId, SystemFlags, UidSet};
+use mailrook_types::{AccountId, FlagUpdate, MailboxId, ModSeq, SystemFlags, UidSet};
 
 use super::{open_mailbox, require_account, shard_skips};
 use crate::{
@@ -23,7 +23,8 @@ pub struct NoOpCheck<'a> {
 #[derive(Clone, Copy, Debug)]
 enum Condition<'a> {
     NoneDeleted,
-    HaveFlags(FlagCondition<'a>),
+    /// With UNCHANGEDSINCE, the whole mailbox must also be unchanged since that MODSEQ.
+    HaveFlags(FlagCondition<'a>, Option<ModSeq>),
 }
 
 /// The messages `uids`, all in `block`, have the flags in `with` and none in `without`.
@@ -44,19 +45,19 @@ impl<'a> NoOpCheck<'a> {
             AccountOperation::StoreFlags {
                 mailbox,
                 uids,
-                unchanged_since: None,
+                unchanged_since,
                 update,
                 flags,
             }
             | AccountOperation::StoreFlagsWithUndelete {
                 mailbox,
                 uids,
-                unchanged_since: None,
+                unchanged_since,
                 update,
                 flags,
             } if flags.keywords.is_empty() => {
                 let condition = FlagCondition::new(uids, *update, flags.system)?;
-                (*mailbox, Condition::HaveFlags(condition))
+                (*mailbox, Condition::HaveFlags(condition, *unchanged_since))
             }
             _ => return None,
         };
@@ -69,7 +70,9 @@ impl<'a> NoOpCheck<'a> {
         let (source, mut record) = open_mailbox(view, account, self.mailbox).ok()?;
         let holds = match self.condition {
             Condition::NoneDeleted => record.deleted == 0,
-            Condition::HaveFlags(condition) => condition.holds(&source),
+            Condition::HaveFlags(condition, since) => {
+                since.is_none_or(|since| record.highest_modseq <= since) && condition.holds(&source)
+            }
         };
         if !holds || require_account(view, account).ok()?.adoption.is_exclusive() {
             return None;
@@ -81,7 +84,7 @@ impl<'a> NoOpCheck<'a> {
                 uids: UidSet::new(),
                 modseq,
             },
-            Condition::HaveFlags(_) => AccountOperationReply::FlagsStored(StoreFlagsResult {
+            Condition::HaveFlags(..) => AccountOperationReply::FlagsStored(StoreFlagsResult {
                 changed: UidSet::new(),
                 modified: UidSet::new(),
                 modseq,
@@ -122,7 +125,7 @@ impl<'a> FlagCondition<'a> {
 #[cfg(test)]
 mod tests {
     use mailrook_kv::KvStore;
-    use mailrook_types::{Flags, Keyword, ModSeq};
+    use mailrook_types::{Flags, Keyword};
 
     use super::*;
     use crate::{AdoptionChange, AdoptionOperation, ShardCommand, testing::*};
@@ -158,6 +161,7 @@ mod tests {
             ("1:2", Add, &seen, None, false),
             ("1:2", Add, &seen, None, true),
             ("1:2", Add, &seen, Some(ModSeq(1)), false),
+            ("1:2", Add, &seen, Some(ModSeq(10_000)), true),
             ("1:3", Add, &seen, None, false),
             ("1,1030", Add, &seen, None, false),
             ("1030:1040", Add, &seen, None, true),
