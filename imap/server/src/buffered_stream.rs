@@ -319,6 +319,20 @@ impl BufferedStream {
 
     /// Sends the remaining output and closes the stream, within `CLOSE_TIMEOUT`.
     pub async fn close(mut self) {
+        self.shut_down().await;
+    }
+
+    /// Like [`BufferedStream::close`], but then discards input for up to `CLOSE_TIMEOUT`. Unread
+    /// input would reset the connection, and the client would lose the last responses.
+    pub(crate) async fn close_lingering(mut self) {
+        self.shut_down().await;
+        if let Some(stream) = self.stream.take() {
+            // The connection is closed either way.
+            let _ = timeout(CLOSE_TIMEOUT, stream.linger()).await;
+        }
+    }
+
+    async fn shut_down(&mut self) {
         let shutdown = async {
             self.flush().await?;
             match &mut self.stream {

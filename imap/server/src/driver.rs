@@ -82,6 +82,12 @@ async fn end_session(mut session: ImapSession, end: Result<(), CommandError>) {
         Err(CommandError::Connection(error)) if error.kind() != io::ErrorKind::UnexpectedEof => {
             tracing::debug!(%error, "the connection failed");
         }
+        Err(CommandError::CloseSession(reason))
+            if session.selected.is_some() && !session.stream.input().is_empty() =>
+        {
+            tracing::debug!(reason, "closing a session with pipelined commands");
+            return session.stream.close_lingering().await;
+        }
         Err(failure) => tracing::debug!(?failure, "closing the session"),
         Ok(()) => {}
     }

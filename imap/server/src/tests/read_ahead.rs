@@ -121,6 +121,20 @@ async fn a_fetch_shares_no_read_from_before_its_arrival() {
     imap.play("S: a3 OK [EXPUNGEISSUED] ...").await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_client_that_is_still_pipelining_gets_bye() {
+    let rig = Rig::new().await;
+    let (mut imap, mut other) = (rig.logged_in().await, rig.logged_in().await);
+    imap.play("C: a1 CREATE Old\nS~ a1 OK ...\nC: a2 SELECT Old\nS~ a2 OK ...")
+        .await;
+    other.play("C: b1 DELETE Old\nS~ b1 OK ...").await;
+    imap.send(b"a3 NOOP\r\na4 NOOP\r\n").await;
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    // This fails if the server has dropped the connection.
+    imap.send(b"a5 NOOP\r\n").await;
+    imap.lines_until("* BYE").await;
+}
+
 #[tokio::test]
 async fn a_short_fetch_prefetches_nothing() {
     let rig = Rig::new().await;
