@@ -129,7 +129,7 @@ async fn a_client_that_is_still_pipelining_gets_bye() {
         .await;
     other.play("C: b1 DELETE Old\nS~ b1 OK ...").await;
     imap.send(b"a3 NOOP\r\na4 NOOP\r\n").await;
-    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    sleep(Duration::from_secs(1)).await;
     // This fails if the server has dropped the connection.
     imap.send(b"a5 NOOP\r\n").await;
     imap.lines_until("* BYE").await;

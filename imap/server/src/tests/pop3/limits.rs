@@ -17,7 +17,8 @@ use crate::tests::rig::{Door, Rig};
 async fn large_messages_to_slow_clients() {
     let rig =
         Rig::with(|settings| settings.literal_retry_timeout = Duration::from_millis(300)).await;
-    let text = ".a line of a message\n".repeat(100_000);
+    // Larger than what the body cache and the prefetch batches hold when the store fails below.
+    let text = ".a line of a message\n".repeat(150_000);
     let message = format!("Subject: large\n\n{text}");
     rig.add_mail(&[&message]).await;
     // The buffers on the way are so small that the server always waits for the client.
@@ -27,7 +28,7 @@ async fn large_messages_to_slow_clients() {
     });
     wire.play(LOGIN).await;
     let read = lines(&mut wire, "RETR 1").await;
-    assert_eq!(read.len(), 100_002);
+    assert_eq!(read.len(), 150_002);
     assert!(read[2..].iter().all(|line| line == "..a line of a message"));
     let read = lines(&mut wire, "TOP 1 30000").await;
     assert_eq!(read.len(), 30_002);
