@@ -47,3 +47,24 @@ jobs:
           rustup component add clippy rustfmt
       - name: Check and test
         run: .ci/run
+
+  rustdoc:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    container: rust:1.95-bookworm
+    env:
+      CARGO_INCREMENTAL: 0
+      # As in `./mailrook-dev check --docs`.
+      RUSTDOCFLAGS: -D warnings -A rustdoc::private_intra_doc_links
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 20
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: ./mailrook-dev setup
+      - run: cargo doc --locked --workspace --no-deps --document-private-items --keep-going

@@ -33,18 +33,31 @@ fn main() -> io::Result<()> {
     let out = PathBuf::from(env::var_os("OUT_DIR").ok_or(io::ErrorKind::NotFound)?);
     let named = env::var_os("MAILROOK_WEBMAIL").map(PathBuf::from);
     let mut folder = named.clone().unwrap_or_else(|| client.join("dist"));
-    let mut inputs = vec![folder.join(LIST)];
+    // Cargo reruns the script in every build while a watched path is missing.
+    let mut inputs = vec![folder.clone()];
+    let is_missing = named.is_none() && !folder.join(LIST).exists();
     let is_release = env::var("PROFILE").is_ok_and(|profile| profile == "release");
-    if is_release && named.is_none() && !folder.join(LIST).exists() {
+    if is_missing && is_release {
         match build_with_npm(&client, &out.join("client")) {
             Ok(built) => {
                 folder = built;
                 inputs = SOURCES.map(|name| client.join(name)).into();
             }
-            Err(error) => println!(
-                "cargo::warning=building without the webmail, which needs Node.js and npm: {error}"
-            ),
+            Err(error) => {
+                println!(
+                    "cargo::warning=building without the webmail, which needs Node.js and npm: {error}"
+                );
+                // Missing on purpose: the next build tries npm again.
+                inputs = vec![folder.join(LIST)];
+            }
         }
+    } else if is_missing {
+        println!(
+            "cargo::warning=building without the webmail and the admin console; to add them, run \
+             `./mailrook-dev setup`, or `npm ci && npm run build` in web/client"
+        );
+        // The parent changes when `dist` appears.
+        inputs = vec![client];
     }
     for input in inputs {
         println!("cargo::rerun-if-changed={}", input.display());

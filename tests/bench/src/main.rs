@@ -95,7 +95,7 @@ account of 10,000 messages back beside `doveadm backup` (`account`), and deliver
 `./mailrook-dev bench console [ACCOUNTS QUEUED [SECONDS]]` measures the admin console with 1,000 accounts and queued messages, and with
 1,000,000 and 100,000, or as many as load in SECONDS.
 
-The program to measure is MAILROOK_BIN, or target/release/mailrook. Root is needed for the peer. With MAILROOK_BENCH_PROFILE=FILE,
+The program to measure is MAILROOK_BIN; `cargo run` builds it. Root is needed for the peer. With MAILROOK_BENCH_PROFILE=FILE,
 `perf record` writes a profile of the server there while the clock runs (its figures are then not worth keeping).
 With MAILROOK_BENCH_CACHE=DIR, Dovecot's Xapian indexes, which take minutes to build, are kept there for later runs.
 Example: mailrook-bench --only lmtp-4k --only append --rounds 5";

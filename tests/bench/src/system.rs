@@ -313,10 +313,10 @@ impl System {
 
     /// Restarts the server so that `control` injects faults into the processes that serve IMAP.
     pub(super) fn restart_with_shim(&mut self, control: &Control) -> io::Result<()> {
-        let [library, file] = control
+        let [library, file, allocator] = control
             .environment()
             .map(|(name, value)| format!("{name}={value}"));
-        let wrapper = ["/usr/bin/env".to_owned(), library, file];
+        let wrapper = ["/usr/bin/env".to_owned(), library, file, allocator];
         match &mut self.server {
             Server::Peer(peer) => peer.add_settings(&format!(
                 "service imap {{\n executable = {} /usr/lib/dovecot/imap\n}}\n",

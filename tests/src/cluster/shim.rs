@@ -3,6 +3,7 @@
 //! It replaces libfaketime and libfiu: these read their file at every call or keep it for seconds,
 //! which would distort the results of a server that asks for the time at every log entry.
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -104,10 +105,13 @@ impl Control {
     }
 
     /// Environment variables that add the library to a process.
-    pub fn environment(&self) -> [(&'static str, &str); 2] {
+    pub fn environment(&self) -> [(&'static str, &str); 3] {
         [
-            ("LD_PRELOAD", &self.library),
-            ("MAILROOK_TEST_SHIM", &self.path),
+            ("LD_PRELOAD", self.library.as_os_str()),
+            ("MAILROOK_TEST_SHIM", self.path.as_os_str()),
+            // These threads of jemalloc sleep until a wall-clock time. They would spin if the
+            // process's clock were behind the kernel's.
+            ("_RJEM_MALLOC_CONF", OsStr::new("background_thread:false")),
         ]
         .map(|(name, path)| (name, path.to_str().expect("the paths of tests are UTF-8")))
     }

@@ -1,10 +1,12 @@
 //! Processes, ports and `/proc`: tools to start, watch and remove a server.
 
+mod binary;
 mod node;
 mod proc;
 mod shared;
 
-pub use node::{Account, DevInfo, Guard, Node, NodeInfo, NodeOptions, Ports, mailrook_bin};
+pub use binary::mailrook_bin;
+pub use node::{Account, DevInfo, Guard, Node, NodeInfo, NodeOptions, Ports};
 pub use proc::{ProcessTree, Usage, cpu_ns, cpu_of_self_ms, pss_kib, raise_file_limit};
 pub use shared::{Fixture, Shared, mail};
 

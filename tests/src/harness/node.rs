@@ -2,7 +2,6 @@
 //! the same data.
 
 use std::collections::HashMap;
-use std::env;
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write};
@@ -18,7 +17,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{HeldPorts, ProcessTree, http_get, wait_until};
+use super::{HeldPorts, ProcessTree, http_get, mailrook_bin, wait_until};
 
 /// Timeout of the start: keys and password hashes of 100 accounts on a busy machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -185,40 +184,6 @@ impl Drop for Guard {
     }
 }
 
-/// Path of the program under test: `MAILROOK_BIN`, or the one built beside this test.
-pub fn mailrook_bin() -> io::Result<PathBuf> {
-    if let Some(path) = env::var_os("MAILROOK_BIN") {
-        let path = PathBuf::from(path);
-        return if path.is_file() {
-            Ok(path)
-        } else {
-            Err(missing(&path))
-        };
-    }
-    // …/target/debug/deps/test-1234 or …/target/release/mailrook-bench
-    let own = env::current_exe()?;
-    let beside = own
-        .ancestors()
-        .find(|p| {
-            p.file_name()
-                .is_some_and(|n| n == "debug" || n == "release")
-        })
-        .map(|folder| folder.join("mailrook"));
-    match beside {
-        Some(path) if path.is_file() => Ok(path),
-        Some(path) => Err(missing(&path)),
-        None => Err(missing(Path::new("target/debug/mailrook"))),
-    }
-}
-
-fn missing(path: &Path) -> io::Error {
-    let text = format!(
-        "no program to test at {}: build it with `cargo build -p mailrook`, or say where it is in MAILROOK_BIN",
-        path.display()
-    );
-    io::Error::new(io::ErrorKind::NotFound, text)
-}
-
 impl Node {
     /// Starts a node with `accounts` accounts that accepts passwords without TLS.
     pub fn start(accounts: u32) -> io::Result<Self> {
@@ -375,6 +340,12 @@ impl Node {
             ready.map_err(|error| io::Error::other(format!("{error}\n{}", self.log_tail())))?;
         }
         Ok(())
+    }
+
+    /// Stops all nodes, and starts them with another binary.
+    pub fn restart_as(&mut self, binary: &Path) -> io::Result<()> {
+        self.options.binary = Some(binary.to_owned());
+        self.restart_with("")
     }
 
     /// Moves ManageSieve and the console of a stopped node to reserved ports. `mailrook dev` gives

@@ -1,12 +1,21 @@
-//! Tests of the test runner, which is written in Python.
+//! Tests of the test runner and of `mailrook-dev`. They are written in Python.
 
 use std::process::Command;
 
 #[test]
 fn the_test_runner_passes_its_tests() {
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/side_by_side_test.py");
-    let output = Command::new("python3").args(["-B", script]).output();
-    let output = output.unwrap();
+    run_python_tests("side_by_side_test.py");
+}
+
+#[test]
+fn the_build_script_passes_its_tests() {
+    run_python_tests("mailrook_dev_test.py");
+}
+
+fn run_python_tests(file: &str) {
+    let script = format!("{}/{file}", env!("CARGO_MANIFEST_DIR"));
+    let output = Command::new("python3").args(["-B", &script]).output();
+    let output = output.expect("python3 is installed");
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{said}");
 }

@@ -5,7 +5,18 @@ use axum::{
 use http_body_util::BodyExt;
 use tower::ServiceExt;
 
-use crate::{CONSOLE_FILES, FILES, file_response, router};
+use crate::{CONSOLE_FILES, FILES, File, file_response, router};
+
+/// A build without the client embeds no compressed or immutable file.
+const SCRIPT: File = File {
+    name: "main-ABCD1234.js",
+    media_type: "text/javascript",
+    digest: "0123456789abcdef",
+    caching: "public, max-age=31536000, immutable",
+    policy: "default-src 'none'",
+    plain: b"plain",
+    compressed: Some(b"compressed"),
+};
 
 async fn fetch(path: &str) -> (StatusCode, HeaderMap, Vec<u8>) {
     let request = Request::get(path).body(Body::empty()).unwrap();
@@ -30,7 +41,7 @@ async fn the_site_has_a_page_with_a_strict_policy_with_and_without_the_client() 
 
 #[test]
 fn a_browser_gets_a_file_compressed_and_only_once() {
-    for file in FILES.iter().chain(CONSOLE_FILES) {
+    for file in FILES.iter().chain(CONSOLE_FILES).chain([&SCRIPT]) {
         let ask = |name: HeaderName, value: &str| {
             let headers = HeaderMap::from_iter([(name, value.parse().unwrap())]);
             file_response(file, &headers)

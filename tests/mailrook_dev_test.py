@@ -1,0 +1,130 @@
+"""Tests of `mailrook-dev` and `.ci/run`, on a copy with fake tools and without dpkg.
+
+`tests/tests/system/runner.rs` runs them.
+"""
+
+import json
+import shutil
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+
+REPOSITORY = Path(__file__).resolve().parent.parent
+COPIED = "mailrook-dev .ci/run Cargo.toml Cargo.lock tests/packages.txt store/rocksdb/Cargo.lock"
+REAL = """awk bash cat chmod cp cut date diff dirname find grep head ln mkdir mktemp mv realpath rm
+sed sha256sum sort touch xargs"""
+WITHOUT_EFFECT = "ar c++ clang curl git make npm openssl pkg-config python3 tar weed"
+# Prints its arguments, and the configuration that the real one would find.
+CARGO = """
+echo "cargo $* incremental=$CARGO_PROFILE_DEV_INCREMENTAL" >&2
+[ ! -e .cargo/config.toml ] || echo "with config.toml" >&2
+[ "$1" != test ] || cat messages.json
+for target in "$CARGO_TARGET_DIR" "$MAILROOK_CACHE/released/target"; do
+    mkdir -p "$target/debug"
+    echo 'echo started "$@"' >"$target/debug/mailrook"
+    chmod +x "$target/debug/mailrook"
+done
+"""
+FAKES = {
+    "bin/cargo": CARGO,
+    "bin/id": "echo 1000",
+    "bin/micromamba": 'mkdir -p "$5/lib" && touch "$5/lib/librocksdb.so"',
+    "bin/node": 'mkdir -p "$2"',
+    "bin/rustc": "echo rustc 9.0.0",
+    "store/rocksdb/build.sh": "",
+    "tests/clients/install.sh": "",
+    "tests/side_by_side.py": "echo tests ran",
+    "web/client/build.mjs": "",
+    "web/client/package.json": "",
+    "web/client/package-lock.json": "",
+    "web/client/src/main.ts": "",
+}
+
+
+class Script(unittest.TestCase):
+    def setUp(self):
+        self.home = Path(tempfile.mkdtemp())
+        self.addCleanup(shutil.rmtree, self.home)
+        self.clone = self.home / "clone"
+        for name in COPIED.split():
+            shutil.copy(REPOSITORY / name, self.path(name))
+        for name in REAL.split():
+            self.path(f"bin/{name}").symlink_to(shutil.which(name))
+        for name in WITHOUT_EFFECT.split():
+            self.fake(f"bin/{name}", "")
+        for name, script in FAKES.items():
+            self.fake(name, script)
+        target = {"src_path": f"{self.clone}/tests/tests/upgrade.rs"}
+        message = {"target": target, "executable": f"{self.clone}/upgrade"}
+        self.path("messages.json").write_text(json.dumps(message, separators=(",", ":")))
+
+    def path(self, name: str) -> Path:
+        (self.clone / name).parent.mkdir(parents=True, exist_ok=True)
+        return self.clone / name
+
+    def fake(self, name: str, script: str):
+        self.path(name).write_text(f"#!/bin/sh\n{script}\n")
+        self.path(name).chmod(0o755)
+
+    def call(self, *arguments: str, status: int = 0, program: str = "mailrook-dev") -> str:
+        environment = {
+            "PATH": self.clone / "bin",
+            "LIBCLANG_PATH": self.home,
+            "MAILROOK_CACHE": self.home / "cache",
+            "TMPDIR": self.home,
+        }
+        command = [self.clone / program, *arguments]
+        done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+        self.assertEqual(done.returncode, status, done.stderr)
+        return done.stderr + done.stdout
+
+    def test_only_the_system_tier_and_packages_need_dpkg(self):
+        self.assertIn("started dev --json", self.call("run", "--json"))
+        self.assertRegex(self.call("test"), "(?s)incremental=false.*tests ran")
+        self.assertIn("cargo clippy", self.call("fix"))
+        self.assertIn("Debian is needed", self.call("test", "--system", status=1))
+        self.assertIn("Debian is needed", self.call("package", status=1))
+
+    def test_missing_programs_are_named_for_each_distribution(self):
+        self.path("bin/c++").unlink()
+        self.path("bin/python3").unlink()
+        output = self.call("test", status=1)
+        self.assertIn("apt-get install --no-install-recommends g++ python3\n", output)
+        self.assertIn("dnf install gcc-c++ python3\n", output)
+        self.assertIn("pacman -S --needed gcc python\n", output)
+
+    def test_setup_does_not_affect_release_builds(self):
+        self.call("setup")
+        self.call("setup")
+        self.assertIn("-rpath", self.path(".cargo/config.toml").read_text())
+        self.assertIn("with config.toml", self.call("run"))
+        self.assertNotIn("with config.toml", self.call("build"))
+
+    def test_own_cargo_configuration_is_kept_and_used(self):
+        self.path(".cargo/config.toml").write_text("[alias]\n")
+        self.assertIn("target-dir", self.call("setup", status=1))
+        self.assertEqual(self.path(".cargo/config.toml").read_text(), "[alias]\n")
+        self.assertIn("with config.toml", self.call("build"))
+
+    def test_long_tier_builds_only_the_releases_of_the_selected_tests(self):
+        self.fake("bin/dpkg-query", "echo install ok installed")
+        self.fake("upgrade", "")
+        self.assertNotIn("Building the binary of", self.call("test", "--long", "imap"))
+        self.fake("upgrade", "echo cluster_of_release_0_2_0: test")
+        output = self.call("test", "--long", "0_2_0")
+        self.assertIn("Building the binary of 3f5eb1d", output)
+        self.assertNotIn("Building the binary of fa0d0e2", output)
+
+    def test_ci_prints_the_times_of_its_stages_after_a_failure(self):
+        self.path("mailrook-dev").rename(self.path("real"))
+        self.fake("mailrook-dev", '[ "$1" != test ] || exec ./real "$@"')
+        self.fake("tests/side_by_side.py", "exit 3")
+        output = self.call(program=".ci/run", status=3)
+        for stage in ["check", r"test \(failed\)", "Building the tests", "Running the tests"]:
+            self.assertRegex(output, rf"\d:\d\d +{stage}\n")
+        self.assertNotIn("--system", output)
+
+
+if __name__ == "__main__":
+    unittest.main()
