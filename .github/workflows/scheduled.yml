@@ -1,0 +1,67 @@
+# Checks that can fail without a commit, or take too long for each one.
+name: Scheduled
+
+on:
+  schedule:
+    - cron: "17 3 * * 1"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: EmbarkStudios/cargo-deny-action@v2
+        with:
+          rust-version: "1.95.0"
+          command: check advisories
+      - run: npm audit --omit=dev
+        if: ${{ !cancelled() }}
+        working-directory: web/client
+
+  plain-cargo:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    env:
+      CARGO_INCREMENTAL: 0
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: cargo build --locked
+      - name: A second build compiles nothing
+        run: |
+          cargo build --locked --message-format=json >"$RUNNER_TEMP/build.json"
+          if grep '"fresh":false' "$RUNNER_TEMP/build.json"; then exit 1; fi
+      - run: cargo test --locked --workspace --no-fail-fast
+
+  long:
+    runs-on: ubuntu-24.04
+    # The limit of a hosted runner.
+    timeout-minutes: 360
+    container:
+      image: rust:1.95-bookworm
+      # The cluster tests need network namespaces and loop devices.
+      options: --privileged --init --volume /dev:/dev
+    env:
+      MAILROOK_CACHE: /var/cache/mailrook
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+          # The upgrade tests build each release from its commit.
+          fetch-depth: 0
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 20
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: ./mailrook-dev test --long
