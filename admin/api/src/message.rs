@@ -88,8 +88,10 @@ pub struct MessageSearch {
     pub accounts: Vec<Address>,
     /// Full name of the only mailbox to search in each account.
     pub mailbox: Option<String>,
+    /// Sender in `From`. An address (with its subaddresses) or `@domain` matches exactly, and other
+    /// text as a substring.
     pub from: Option<String>,
-    /// Text to search for in `To`, `Cc` or `Bcc`.
+    /// Recipient in `To`, `Cc` or `Bcc`, matched like `from`.
     pub to: Option<String>,
     pub subject: Option<String>,
     pub message_id: Option<String>,

@@ -16,6 +16,7 @@ pub enum MessageCommand {
         after_help = "Examples:\n  mailrook message search --sender @phish.example --since 2d\n  \
          mailrook message search --account alice@example.org --subject invoice --json\n\n\
          A message must meet all criteria. Texts match as substrings, in any letter case.\n\
+         In --sender and --recipient, an address (with its subaddresses) or @domain matches exactly.\n\
          Exits with status 3 if some mail could not be searched, and lists that mail."
     )]
     Search(SearchArguments),

@@ -22,7 +22,8 @@ pub use collation::collation_key;
 pub use folding::fold_for_search;
 pub use index::{IndexSegment, SegmentUids, SignatureSource, TextQuery};
 pub use matcher::{
-    EnvelopeField, EnvelopeMatcher, MatchResult, MessageMatcher, SearchedParts, SearchedRange,
+    AddressMatcher, EnvelopeField, EnvelopeMatcher, MatchResult, MessageMatcher, SearchedParts,
+    SearchedRange,
 };
 pub use signature::{SearchNgrams, SearchSignature};
 pub use sort::{SortCriterion, SortField, SortIndex, SortKeyTable, SortableMessage, sort_text};

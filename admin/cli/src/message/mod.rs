@@ -37,10 +37,10 @@ pub struct SearchArguments {
     /// Search only the mailbox with this full name, such as INBOX
     #[arg(long, value_name = "NAME")]
     mailbox: Option<String>,
-    /// Text in the From field: an address, @domain or a name
+    /// Exact address or @domain in the From field, or other text that the field contains
     #[arg(long = "sender", alias = "from", value_name = "TEXT")]
     from: Option<String>,
-    /// Text in the To, Cc or Bcc field
+    /// Like --sender, for the To, Cc and Bcc fields
     #[arg(long = "recipient", alias = "to", value_name = "TEXT")]
     to: Option<String>,
     /// Text in the subject

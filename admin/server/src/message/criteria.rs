@@ -1,12 +1,13 @@
 //! Criteria of a message search. Texts match as in IMAP SEARCH: as substrings, in any letter case.
+//! A sender or recipient that is an address or `@domain` matches exactly, as in access rules.
 
 use std::ops::Range;
 
 use mailrook_admin_api::MessageSearch;
 use mailrook_mime::{fold_case, parse_header_fields, parse_message_ids};
-use mailrook_search::{EnvelopeField, MatchResult, MessageMatcher};
+use mailrook_search::{AddressMatcher, EnvelopeField, MatchResult, MessageMatcher};
 use mailrook_store_api::{ParsedMessageDetail, message_scan::ScanQuery};
-use mailrook_types::{Address, Domain, Envelope, MailboxName, Timestamp};
+use mailrook_types::{Domain, Envelope, MailboxName, Timestamp};
 
 /// Maximum length of a search text: a line of a message (RFC 5322 §2.1.1).
 const TEXT_BYTES_MAX: usize = 998;
@@ -145,21 +146,22 @@ fn unbracketed(text: &str) -> &str {
     inner.map_or(text, str::trim)
 }
 
-/// Matches a text in any of `fields`. An address or a domain also matches in the form that is
-/// transmitted, with A-labels and without a final dot.
+/// Matches a sender or recipient in any of `fields`. An internationalised domain without `@` is a
+/// substring that also matches in the form that is transmitted, with A-labels.
 fn address_matchers(fields: &[EnvelopeField], text: &str) -> Vec<MessageMatcher> {
     let text = unbracketed(text);
+    if let Some(address) = AddressMatcher::parse(text) {
+        let in_field = |field: &EnvelopeField| MessageMatcher::for_address(*field, address.clone());
+        return fields.iter().map(in_field).collect();
+    }
     let bare = text.trim_end_matches('.');
-    let normal = match bare.strip_prefix('@') {
-        Some(domain) => Domain::parse(domain).map(|domain| format!("@{domain}")),
-        None if !bare.is_ascii() && bare.contains('.') && !bare.contains('@') => {
-            Domain::parse(bare).map(|domain| domain.to_string())
-        }
-        None => Address::parse(bare).map(|address| address.to_string()),
-    };
-    let normal = normal.ok().filter(|form| !form.eq_ignore_ascii_case(text));
+    let is_international = !bare.is_ascii() && bare.contains('.');
+    let domain = Domain::parse(bare).ok().filter(|_| is_international);
     let mut matchers = Vec::new();
-    for form in [text].into_iter().chain(normal.as_deref()) {
+    for form in [text]
+        .into_iter()
+        .chain(domain.as_ref().map(Domain::as_str))
+    {
         matchers.extend((fields.iter()).map(|field| MessageMatcher::for_envelope(*field, form)));
     }
     matchers

@@ -9,6 +9,7 @@ use mailrook_types::{Flags, MailboxName, Timestamp, Uid, UidSet, UidValidity};
 
 use super::*;
 
+mod addresses;
 mod lost_bodies;
 
 const ANN: &str = "ann@a.test";
@@ -166,6 +167,7 @@ async fn accounts_on_an_unreachable_shard_are_named() {
         tables: Arc::new(store.clone()),
         queue: Arc::new(store.clone()),
         display_names: Arc::default(),
+        dkim_lock: Arc::default(),
         hashing: BlockingPool::new(1, 1),
         bayes: mailrook_bayes::JunkClassifier::new(Arc::new(store)),
         host: Arc::new(StillHost),

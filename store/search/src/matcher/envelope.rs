@@ -4,7 +4,7 @@
 use mailrook_mime::decode_header;
 use mailrook_types::{Envelope, HeaderAddress};
 
-use crate::{TextMatcher, fold_for_search};
+use crate::{AddressMatcher, TextMatcher, fold_for_search};
 
 /// Field of the envelope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +30,16 @@ impl EnvelopeField {
             EnvelopeField::Cc => "Cc",
             EnvelopeField::Bcc => "Bcc",
             EnvelopeField::Subject => "Subject",
+        }
+    }
+
+    fn addresses(self, envelope: &Envelope) -> &[HeaderAddress] {
+        match self {
+            EnvelopeField::From => &envelope.from,
+            EnvelopeField::To => &envelope.to,
+            EnvelopeField::Cc => &envelope.cc,
+            EnvelopeField::Bcc => &envelope.bcc,
+            EnvelopeField::Subject => &[],
         }
     }
 }
@@ -89,6 +99,24 @@ impl<'e> EnvelopeMatcher<'e> {
         }
     }
 
+    /// True if the field has a matching address; `None` if only the raw header can decide.
+    pub(super) fn has_address(
+        &self,
+        field: EnvelopeField,
+        wanted: &AddressMatcher,
+    ) -> Option<bool> {
+        let addresses = field.addresses(self.envelope);
+        let is_uncut = |address: &HeaderAddress| {
+            let mut parts = address.mailbox.iter().chain(&address.host);
+            parts.all(|part| part.len() < UNCUT_TEXT_LEN)
+        };
+        let found = addresses
+            .iter()
+            .any(|one| is_uncut(one) && wanted.matches(one));
+        let whole = addresses.len() < UNCUT_ADDRESS_COUNT && addresses.iter().all(is_uncut);
+        (found || whole).then_some(found)
+    }
+
     /// True if at least `at_least` bytes were searched since the last call that returned true.
     pub fn should_yield(&mut self, at_least: usize) -> bool {
         let reached = self.cost >= at_least;
@@ -101,21 +129,13 @@ impl<'e> EnvelopeMatcher<'e> {
 
 impl FieldText {
     fn of(envelope: &Envelope, field: EnvelopeField) -> FieldText {
-        let addresses = match field {
-            EnvelopeField::From => &envelope.from,
-            EnvelopeField::To => &envelope.to,
-            EnvelopeField::Cc => &envelope.cc,
-            EnvelopeField::Bcc => &envelope.bcc,
-            EnvelopeField::Subject => {
-                let Some(subject) = &envelope.subject else {
-                    return FieldText::Absent;
-                };
-                return FieldText::Present {
-                    folded: fold_for_search(&decode_header(subject)),
-                    whole: subject.len() < UNCUT_TEXT_LEN,
-                };
-            }
-        };
+        if let (EnvelopeField::Subject, Some(subject)) = (field, &envelope.subject) {
+            return FieldText::Present {
+                folded: fold_for_search(&decode_header(subject)),
+                whole: subject.len() < UNCUT_TEXT_LEN,
+            };
+        }
+        let addresses = field.addresses(envelope);
         if addresses.is_empty() {
             return FieldText::Absent;
         }

@@ -3,6 +3,7 @@
 //! A search checks each message's [signature](MessageMatcher::test_signature), then [its
 //! envelope](EnvelopeMatcher), and only then [the parts](SearchedParts) that can contain the text.
 
+mod address;
 mod envelope;
 mod searched_parts;
 
@@ -10,6 +11,7 @@ use mailrook_mime::SearchScope;
 use mailrook_types::BodyPart;
 
 pub use self::{
+    address::AddressMatcher,
     envelope::{EnvelopeField, EnvelopeMatcher},
     searched_parts::{SearchedParts, SearchedRange},
 };
@@ -54,6 +56,8 @@ enum TextScope {
         /// True if the field may be among the header fields prepended to a recipient's copy.
         in_prefix: bool,
     },
+    /// Addresses in the header fields of one name. The search text is empty and unused.
+    Addresses(EnvelopeField, Box<AddressMatcher>),
     Body,
     /// Headers and bodies.
     Text,
@@ -72,6 +76,14 @@ impl MessageMatcher {
                 in_prefix: false,
             },
             matcher: TextMatcher::new(needle),
+        }
+    }
+
+    /// Exact match of an address in `From`, `To`, `Cc` or `Bcc`.
+    pub fn for_address(field: EnvelopeField, address: AddressMatcher) -> MessageMatcher {
+        MessageMatcher {
+            scope: TextScope::Addresses(field, Box::new(address)),
+            matcher: TextMatcher::new(""),
         }
     }
 
@@ -105,13 +117,20 @@ impl MessageMatcher {
 
     /// True if the result depends only on a header field.
     pub fn is_for_header(&self) -> bool {
-        matches!(self.scope, TextScope::Field { .. })
+        matches!(
+            self.scope,
+            TextScope::Field { .. } | TextScope::Addresses(..)
+        )
     }
 
     /// Tests a message by its stored search signature, which can only exclude it.
     pub fn test_signature(&self, signature: &[u8]) -> MatchResult {
-        // An empty text has no n-grams; the exact search handles it at no cost.
-        if SearchSignature::bytes_may_contain(signature, self.search_scope(), self.ngrams()) {
+        let may_match = match &self.scope {
+            TextScope::Addresses(_, address) => address.may_match(signature),
+            // An empty text has no n-grams; the exact search handles it at no cost.
+            _ => SearchSignature::bytes_may_contain(signature, self.search_scope(), self.ngrams()),
+        };
+        if may_match {
             MatchResult::Unknown
         } else if self.may_be_in_prefix() {
             MatchResult::UnlessInPrefix
@@ -126,7 +145,7 @@ impl MessageMatcher {
 
     pub(crate) fn search_scope(&self) -> SearchScope {
         match self.scope {
-            TextScope::Field { .. } => SearchScope::Header,
+            TextScope::Field { .. } | TextScope::Addresses(..) => SearchScope::Header,
             TextScope::Body => SearchScope::Body,
             TextScope::Text => SearchScope::Text,
         }
@@ -135,7 +154,7 @@ impl MessageMatcher {
     pub(crate) fn may_be_in_prefix(&self) -> bool {
         match self.scope {
             TextScope::Field { in_prefix, .. } => in_prefix,
-            TextScope::Body => false,
+            TextScope::Addresses(..) | TextScope::Body => false,
             TextScope::Text => true,
         }
     }
@@ -157,7 +176,7 @@ impl MessageMatcher {
         match &self.scope {
             _ if prefix.is_empty() => false,
             TextScope::Field { name, .. } => self.matcher.matches_header_field(prefix, name),
-            TextScope::Body => false,
+            TextScope::Addresses(..) | TextScope::Body => false,
             TextScope::Text => self.matcher.matches_text(prefix, &prefix_structure(prefix)),
         }
     }
@@ -169,6 +188,7 @@ impl MessageMatcher {
                 envelope: Some(field),
                 ..
             } => texts.matches_field(field, &self.matcher),
+            TextScope::Addresses(field, ref address) => texts.has_address(field, address),
             _ => None,
         }
     }
@@ -179,6 +199,9 @@ impl MessageMatcher {
             TextScope::Field { name, .. } => {
                 Some(self.matcher.matches_header_field(raw_header, name))
             }
+            TextScope::Addresses(field, address) => {
+                Some(address.matches_header_field(raw_header, field.name()))
+            }
             TextScope::Body | TextScope::Text => None,
         }
     }
@@ -187,6 +210,7 @@ impl MessageMatcher {
     pub fn matches(&self, raw: &[u8], structure: &BodyPart) -> bool {
         match &self.scope {
             TextScope::Field { name, .. } => self.matcher.matches_header_field(raw, name),
+            TextScope::Addresses(field, address) => address.matches_header_field(raw, field.name()),
             TextScope::Body => self.matcher.matches_body(raw, structure),
             TextScope::Text => self.matcher.matches_text(raw, structure),
         }

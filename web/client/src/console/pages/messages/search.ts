@@ -10,7 +10,7 @@ const RESULTS_MAX = 50_000;
 
 export const CRITERIA: Field[] = [
   { name: "from", label: "From", placeholder: "address, @domain or name" },
-  { name: "to", label: "To" },
+  { name: "to", label: "To", placeholder: "address, @domain or name" },
   { name: "subject", label: "Subject" },
   { name: "text", label: "Any text" },
   { name: "message-id", label: "Message-ID" },
