@@ -37,7 +37,7 @@ operations! {
             log_name: "admin-set";
         }
 
-        /// Removes an account's role and ends its console sessions. The account stays.
+        /// Removes an account's role, ends its console sessions and revokes its API tokens. The account stays.
         Remove { address: Address } => {
             operation: write "remove" in Administrators;
             call: remove -> AdministratorReply;
@@ -127,8 +127,11 @@ pub struct AdministratorReply {
     pub changed: bool,
     /// The administrator that the request named, or all administrators.
     pub administrators: Vec<AdministratorInfo>,
-    /// The token that the request named, or all tokens.
+    /// The token that the request named, the tokens of the account whose role was set, or all tokens.
     pub tokens: Vec<AdminTokenInfo>,
+    /// Names of the account's API tokens that were revoked.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub revoked_tokens: Vec<String>,
     /// Text of a new token. It cannot be read again.
     pub token: Option<Secret>,
     /// Secrets of a new second factor. They cannot be read again.
@@ -155,18 +158,25 @@ pub struct AdministratorInfo {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AdminTokenInfo {
     pub name: String,
+    /// Role and domains of the token, limited to those that its owner has now.
     pub grant: RoleGrant,
+    /// The token's own role and domains, if they exceed its owner's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub original_grant: Option<RoleGrant>,
     /// Time of creation (RFC 3339).
     pub created: String,
     /// Time of expiry (RFC 3339), if any.
     pub expires: Option<String>,
     pub expired: bool,
-    /// Administrator who created the token, if it works only while that account is enabled.
+    /// Administrator who created the token, and whose role limits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Address>,
-    /// True if the token is refused because its owner is disabled or was removed.
+    /// True if the token is refused because its owner is disabled, has no role or was removed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub suspended: bool,
+    /// True if the token is refused for good, because its owner is no longer an administrator.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub owner_has_no_role: bool,
 }
 
 /// Secrets of a new second factor.

@@ -260,7 +260,7 @@ pub struct Offboarding {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct OffboardingStep {
-    /// Step name: `login`, `script`, `forwarding`, `auto-reply`, `hand-over` or `references`.
+    /// Step name: `login`, `role`, `tokens`, `script`, `forwarding`, `auto-reply`, `hand-over` or `references`.
     pub step: String,
     pub outcome: StepOutcome,
     /// State after the step, or the cause of its failure.

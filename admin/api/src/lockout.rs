@@ -18,6 +18,10 @@ pub struct AccountLockout {
     /// Names of the removed passwords, including app passwords.
     pub removed_passwords: Vec<String>,
     pub second_factor_removed: bool,
+    /// Names of the account's API tokens that were revoked. Roles other than `site` get only their
+    /// number, in `turned_off`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub revoked_tokens: Vec<String>,
     /// Connections and browser sessions that were closed.
     pub sessions: SessionsEnded,
     /// Number of the user's queued jobs that are now on hold.

@@ -82,6 +82,23 @@ impl RoleGrant {
         }
     }
 
+    /// Returns the grant that permits only what both grants do.
+    #[must_use]
+    pub fn intersection(&self, other: &RoleGrant) -> RoleGrant {
+        // Within a scope, each role includes the ones before it.
+        let role = std::cmp::min_by_key(self.role, other.role, |role| match role {
+            Role::ReadOnly => 0,
+            Role::HelpDesk => 1,
+            Role::Domain => 2,
+            Role::Site => 3,
+        });
+        let domains = self.scope().or(other.scope()).map(|domains| {
+            let shared = domains.iter().filter(|domain| other.covers(domain));
+            shared.cloned().collect()
+        });
+        RoleGrant { role, domains }
+    }
+
     /// True if the grant applies to `domain`.
     pub fn covers(&self, domain: &Domain) -> bool {
         self.scope().is_none_or(|domains| domains.contains(domain))

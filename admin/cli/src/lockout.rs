@@ -36,7 +36,7 @@ pub fn run(arguments: LockoutArguments, context: &Context) -> Result<(), CliErro
     } = arguments;
     if !yes {
         confirm(&format!(
-            "Replace the password of {address}, remove its other passwords and its second factor, and turn off its forwarding, Sieve script and vacation reply?"
+            "Replace the password of {address}, remove its other passwords, its second factor and its API tokens, and turn off its forwarding, Sieve script and vacation reply?"
         ))?;
     }
     let source = PasswordSource {
@@ -83,6 +83,10 @@ fn report(lockout: &AccountLockout, generated: Option<&str>) -> String {
     }
     if lockout.second_factor_removed {
         lines.push("Turned the second factor off.".to_owned());
+    }
+    if !lockout.revoked_tokens.is_empty() {
+        let names = quoted_names(lockout.revoked_tokens.iter());
+        lines.push(format!("Revoked its API tokens: {names}."));
     }
     for part in &lockout.turned_off {
         lines.push(format!("Turned off, for the user to review: {part}."));

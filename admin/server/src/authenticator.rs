@@ -175,11 +175,12 @@ impl AdminAuthenticator {
                 let Some(token) = tokens.get(&Token::digest_of(text.reveal())) else {
                     return Ok(None);
                 };
-                let (_, is_suspended) = token.holder.owner_state(&*self.directory).await?;
-                Ok((!is_suspended).then(|| Identity {
-                    name: token.key.name.clone(),
+                let (name, grant) = (token.key.name.clone(), token.grant.clone());
+                let info = token.holder.info(&*self.directory, name, grant).await?;
+                Ok((!info.suspended).then_some(Identity {
+                    name: info.name,
                     account: token.holder.owner,
-                    grant: token.grant.clone(),
+                    grant: info.grant,
                     expires: token.holder.expires,
                 }))
             }

@@ -47,6 +47,7 @@ impl RequestHandler {
             password_randomized: false,
             removed_passwords: Vec::new(),
             second_factor_removed: false,
+            revoked_tokens: Vec::new(),
             sessions,
             held_jobs: 0,
             sending_jobs: 0,
@@ -105,6 +106,7 @@ impl RequestHandler {
         lockout: &mut AccountLockout,
     ) -> Result<(), AdminError> {
         let mut record = self.known_account(address).await?;
+        lockout.revoked_tokens = self.revoke_tokens(record.id, false).await?;
         if has_second_factor(&*self.directory, record.id).await? {
             turn_off_second_factor(&*self.directory, address).await?;
             lockout.second_factor_removed = true;

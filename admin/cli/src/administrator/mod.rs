@@ -36,7 +36,7 @@ pub enum Command {
         #[command(flatten)]
         grant: GrantArguments,
     },
-    /// Remove an account's role; the account itself is kept
+    /// Remove an account's role and revoke its API tokens; the account itself is kept
     #[command(after_help = "Example:\n  mailrook admin remove bob@example.org")]
     Remove {
         /// Account of the administrator
@@ -164,12 +164,17 @@ fn set_text(reply: &AdministratorReply) -> String {
             info.address, info.grant
         ),
     };
-    reply.administrators.iter().map(text).collect::<String>() + &sign_in_problems(reply)
+    reply.administrators.iter().map(text).collect::<String>()
+        + &token::consequences(reply)
+        + &sign_in_problems(reply)
 }
 
 fn remove_text(reply: &AdministratorReply) -> String {
     match reply.administrators.first().filter(|_| reply.changed) {
-        Some(info) => format!("Removed the role {} from {}.", info.grant, info.address),
+        Some(info) => {
+            format!("Removed the role {} from {}.", info.grant, info.address)
+                + &token::consequences(reply)
+        }
         None => "Nothing changed: the account has no role.".to_owned(),
     }
 }

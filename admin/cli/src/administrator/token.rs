@@ -7,7 +7,7 @@ use mailrook_admin_api::{AdminTokenInfo, AdministratorReply, AdministratorReques
 use mailrook_config::TimeSpan;
 
 use super::GrantArguments;
-use crate::{CliError, Context, output::table, point_in_time::parse_span};
+use crate::{CliError, Context, output::table, password::quoted_names, point_in_time::parse_span};
 
 /// Subcommands of `mailrook admin token`.
 #[derive(Debug, Subcommand)]
@@ -66,6 +66,27 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     Ok(())
 }
 
+/// Describes an account's tokens after a change of its role, each line preceded by a line break.
+pub(super) fn consequences(reply: &AdministratorReply) -> String {
+    let mut lines = vec![String::new()];
+    if !reply.revoked_tokens.is_empty() {
+        let names = quoted_names(reply.revoked_tokens.iter());
+        lines.push(format!("Revoked its API tokens: {names}."));
+    }
+    for info in reply.tokens.iter().filter(|info| !info.expired) {
+        let (name, role) = (&info.name, role_text(info));
+        lines.push(format!("Its API token {name:?} has the role {role}."));
+    }
+    lines.join("\n")
+}
+
+fn role_text(info: &AdminTokenInfo) -> String {
+    match &info.original_grant {
+        Some(original) => format!("{}, reduced from {original}", info.grant),
+        None => info.grant.to_string(),
+    }
+}
+
 fn add_text(reply: &AdministratorReply) -> String {
     let token = reply.token.as_ref().map_or("", |token| token.reveal());
     match reply.tokens.first() {
@@ -86,6 +107,9 @@ fn list_text(reply: &AdministratorReply) -> String {
             false => info.expires.as_deref().unwrap_or("never"),
         };
         let owner = match (&info.owner, info.suspended) {
+            (Some(owner), true) if info.owner_has_no_role => {
+                format!("{owner} (no role: the token is refused)")
+            }
             (Some(owner), true) => format!("{owner} (disabled: the token is refused)"),
             (Some(owner), false) => owner.to_string(),
             (None, true) => "(removed: the token is refused)".to_owned(),
@@ -93,7 +117,7 @@ fn list_text(reply: &AdministratorReply) -> String {
         };
         vec![
             info.name.clone(),
-            info.grant.to_string(),
+            role_text(info),
             info.created.clone(),
             expires.to_owned(),
             owner,
@@ -111,5 +135,33 @@ fn remove_text(reply: &AdministratorReply) -> String {
     match reply.tokens.first().filter(|_| reply.changed) {
         Some(info) => format!("Revoked the token {}.", info.name),
         None => "Nothing changed: there is no such token.".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn revoked_reduced_and_refused_tokens_are_reported() {
+        assert_eq!(consequences(&AdministratorReply::default()), "");
+        let reply = json!({
+            "changed": true, "administrators": [], "revoked_tokens": ["old"],
+            "tokens": [{
+                "name": "ci", "grant": {"role": "read-only"}, "original_grant": {"role": "site"},
+                "created": "2026-01-01T00:00:00Z", "expired": false, "owner": "ann@a.test",
+            }],
+        });
+        let mut reply: AdministratorReply = serde_json::from_value(reply).unwrap();
+        assert_eq!(
+            consequences(&reply),
+            "\nRevoked its API tokens: \"old\".\n\
+             Its API token \"ci\" has the role read-only, reduced from site."
+        );
+        reply.tokens[0].suspended = true;
+        reply.tokens[0].owner_has_no_role = true;
+        assert!(list_text(&reply).contains("ann@a.test (no role"));
     }
 }

@@ -11,10 +11,7 @@ impl ScopedHandler<'_> {
     pub(super) async fn lock_out(&self, address: Address, password: Secret) -> AdminResult {
         let reach = match self.protection(&address).await {
             Ok(Some(reach)) => reach,
-            Ok(None) => {
-                let request = AdminRequest::AccountLockout { address, password };
-                return self.pass_on(request).await;
-            }
+            Ok(None) => return self.pass_on_lockout(address, password).await,
             // The outage of another account's shard must not leave the intruder in.
             Err(_) => Reach::Unreadable,
         };
@@ -23,12 +20,26 @@ impl ScopedHandler<'_> {
              password until a site administrator sets one"
         );
         let password = Secret::new(hex::encode(random::<16>()?));
-        let request = AdminRequest::AccountLockout { address, password };
-        let mut reply = self.pass_on(request).await?;
+        let mut reply = self.pass_on_lockout(address, password).await?;
         if let AdminReply::Lockout { lockout } = &mut reply {
             lockout.password_randomized =
                 lockout.account.passwords > 0 && lockout.account.ldap_id.is_none();
             lockout.failures.push(note);
+        }
+        Ok(reply)
+    }
+
+    /// Runs the lockout, and hides the names of API tokens, which only the site role may list.
+    async fn pass_on_lockout(&self, address: Address, password: Secret) -> AdminResult {
+        let request = AdminRequest::AccountLockout { address, password };
+        let mut reply = self.pass_on(request).await?;
+        if let AdminReply::Lockout { lockout } = &mut reply
+            && !lockout.revoked_tokens.is_empty()
+        {
+            let count = std::mem::take(&mut lockout.revoked_tokens).len();
+            lockout
+                .turned_off
+                .push(format!("API tokens ({count} revoked)"));
         }
         Ok(reply)
     }

@@ -10,9 +10,9 @@ use mailrook_admin_api::{
 use mailrook_auth::{has_second_factor, issue_second_factor};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
-    meta::{AccountRecord, LEVEL_POLICIES, PolicyKey, PolicyKind, PolicySubject},
+    meta::{AccountRecord, PolicyKey, PolicyKind, PolicySubject},
 };
-use mailrook_types::{AccountId, Address, Domain};
+use mailrook_types::{AccountId, Address, Domain, Feature};
 use serde::{Deserialize, Serialize};
 
 use self::grants::{GRANT_DOMAINS_MAX, Holder, StoredGrant};
@@ -71,12 +71,7 @@ impl RequestHandler {
         by: Operator<'_>,
         request: AdministratorRequest,
     ) -> AdminResult {
-        if !self.mailstore.has_feature_level(LEVEL_POLICIES).await? {
-            return Err(AdminError::Refused(format!(
-                "administrators and tokens need feature level {LEVEL_POLICIES}: upgrade all nodes, \
-                 then run `mailrook cluster upgrade`"
-            )));
-        }
+        self.mailstore.require(Feature::Administrators).await??;
         let reply = match request {
             AdministratorRequest::List => self.list_administrators().await,
             AdministratorRequest::Set { address, grant } => self.set_role(&address, grant).await,
@@ -93,7 +88,7 @@ impl RequestHandler {
                 self.add_token(by.account, name, grant, lifetime_seconds)
                     .await
             }
-            AdministratorRequest::TokenList => self.list_tokens().await,
+            AdministratorRequest::TokenList => self.list_tokens(None).await,
             AdministratorRequest::TokenRemove { name } => self.remove_token(name).await,
         };
         Ok(AdminReply::Administrator {
@@ -155,6 +150,11 @@ impl RequestHandler {
         let record = self.known_account(address).await?;
         let old = role_of(&*self.directory, record.id).await?;
         let changed = old.as_ref().is_none_or(|old| old.grant != grant);
+        // A new role must not revive tokens that outlasted an earlier one.
+        let revoked_tokens = match old {
+            None => self.revoke_tokens(record.id, false).await?,
+            Some(_) => Vec::new(),
+        };
         if changed {
             let id = match &old {
                 Some(old) => old.holder.id,
@@ -170,10 +170,12 @@ impl RequestHandler {
             )
             .await?;
         }
-        Ok(reply_about(
-            self.administrator_info(&record, grant).await?,
-            changed,
-        ))
+        let info = self.administrator_info(&record, grant).await?;
+        Ok(AdministratorReply {
+            tokens: self.list_tokens(Some(record.id)).await?.tokens,
+            revoked_tokens,
+            ..reply_about(info, changed)
+        })
     }
 
     async fn remove_administrator(
@@ -183,9 +185,21 @@ impl RequestHandler {
         let record = self.known_account(address).await?;
         let grant = self.revoke_role(record.id, false).await?;
         let grant = grant.ok_or_else(|| not_an_administrator(address))?;
+        let revoked_tokens = self
+            .revoke_tokens(record.id, false)
+            .await
+            .map_err(|error| {
+                AdminError::Unavailable(format!(
+                    "{address} has lost its role, but not all of its API tokens were deleted; see \
+                 `mailrook admin token list`: {error}"
+                ))
+            })?;
         let mut info = self.administrator_info(&record, grant).await?;
         info.sign_in_problem = None;
-        Ok(reply_about(info, true))
+        Ok(AdministratorReply {
+            revoked_tokens,
+            ..reply_about(info, true)
+        })
     }
 
     async fn add_second_factor(&self, address: &Address) -> Result<AdministratorReply, AdminError> {

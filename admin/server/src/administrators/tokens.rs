@@ -1,4 +1,7 @@
 //! API tokens. A token has 256 random bits, so a fast hash protects it in the store.
+//!
+//! A token that has an owner is limited to the owner's current role whenever it is used or listed.
+//! It is deleted when the owner loses the role or is locked out.
 
 use std::time::Duration;
 
@@ -7,12 +10,15 @@ use mailrook_admin_api::{
 };
 use mailrook_store_api::{
     AccountDirectory, StoreError,
-    meta::{LEVEL_ACCESS, PolicyKey, PolicyKind, PolicySubject},
+    meta::{PolicyKey, PolicyKind, PolicySubject},
 };
-use mailrook_types::{AccountId, Address, Timestamp};
+use mailrook_types::{AccountId, Feature, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::grants::{self, Holder, StoredGrant};
+use super::{
+    grants::{self, Holder, StoredGrant},
+    role_of,
+};
 use crate::{AdminError, RequestHandler};
 
 /// Maximum length of a token's name.
@@ -40,34 +46,36 @@ impl Token {
         blake3::hash(text.as_bytes()).to_string()
     }
 
-    /// Returns the owner's address, and true if the owner is disabled or was removed.
-    pub(crate) async fn owner_state(
-        &self,
-        directory: &dyn AccountDirectory,
-    ) -> Result<(Option<Address>, bool), StoreError> {
-        let Some(owner) = self.owner else {
-            return Ok((None, false));
-        };
-        let record = directory.account_by_id(owner).await?;
-        Ok(record.map_or((None, true), |of| (Some(of.address), !of.enabled)))
-    }
-
-    async fn info(
+    /// Describes the token, with the access that its owner's account and role allow it now.
+    pub(crate) async fn info(
         &self,
         directory: &dyn AccountDirectory,
         name: String,
         grant: RoleGrant,
     ) -> Result<AdminTokenInfo, StoreError> {
-        let (owner, suspended) = self.owner_state(directory).await?;
-        Ok(AdminTokenInfo {
+        let mut info = AdminTokenInfo {
             name,
-            grant,
+            grant: grant.clone(),
+            original_grant: None,
             created: self.created.rfc3339(),
             expires: self.expires.map(Timestamp::rfc3339),
             expired: self.expires.is_some_and(|end| end <= Timestamp::now()),
-            owner,
-            suspended,
-        })
+            owner: None,
+            suspended: false,
+            owner_has_no_role: false,
+        };
+        let Some(owner) = self.owner else {
+            return Ok(info);
+        };
+        match role_of(directory, owner).await? {
+            Some(role) => info.grant = grant.intersection(&role.grant),
+            None => info.owner_has_no_role = true,
+        }
+        info.original_grant = (info.grant != grant).then_some(grant);
+        let record = directory.account_by_id(owner).await?;
+        info.suspended = info.owner_has_no_role || record.as_ref().is_none_or(|of| !of.enabled);
+        info.owner = record.map(|of| of.address);
+        Ok(info)
     }
 }
 
@@ -92,7 +100,7 @@ impl RequestHandler {
             hex::encode(grants::random::<32>()?)
         );
         // Nodes of the previous release would ignore the owner.
-        let has_level = self.mailstore.has_feature_level(LEVEL_ACCESS).await?;
+        let has_level = self.mailstore.has_feature(Feature::TokenOwners).await?;
         let created = Timestamp::now();
         let token = Token {
             digest: Token::digest_of(&text),
@@ -106,6 +114,12 @@ impl RequestHandler {
         };
         // First, because no failure may come between storing the token and returning it.
         let info = token.info(&*self.directory, name, grant).await?;
+        // The request may have been authenticated before a lockout or the loss of the role.
+        if info.suspended {
+            return Err(AdminError::Forbidden(
+                "creating a token requires an enabled account with the site role".to_owned(),
+            ));
+        }
         grants::put(&*self.directory, key, None, &info.grant, token).await?;
         Ok(AdministratorReply {
             changed: true,
@@ -115,9 +129,13 @@ impl RequestHandler {
         })
     }
 
-    pub(super) async fn list_tokens(&self) -> Result<AdministratorReply, AdminError> {
+    /// Lists all tokens, or those of one owner.
+    pub(super) async fn list_tokens(
+        &self,
+        owner: Option<AccountId>,
+    ) -> Result<AdministratorReply, AdminError> {
         let (directory, mut tokens) = (&*self.directory, Vec::new());
-        for token in grants::list::<Token>(directory, None).await? {
+        for token in self.stored_tokens(owner).await? {
             let info = token.holder.info(directory, token.key.name, token.grant);
             tokens.push(info.await?);
         }
@@ -150,8 +168,33 @@ impl RequestHandler {
         })
     }
 
+    /// Deletes the tokens that an account owns, and returns their names.
+    pub(crate) async fn revoke_tokens(
+        &self,
+        owner: AccountId,
+        dry_run: bool,
+    ) -> Result<Vec<String>, AdminError> {
+        let mut names = Vec::new();
+        for token in self.stored_tokens(Some(owner)).await? {
+            if !dry_run {
+                grants::delete(&*self.directory, &token).await?;
+            }
+            names.push(token.key.name);
+        }
+        Ok(names)
+    }
+
+    async fn stored_tokens(
+        &self,
+        owner: Option<AccountId>,
+    ) -> Result<Vec<StoredGrant<Token>>, StoreError> {
+        let mut tokens = grants::list::<Token>(&*self.directory, None).await?;
+        tokens.retain(|token| owner.is_none() || token.holder.owner == owner);
+        Ok(tokens)
+    }
+
     async fn find_token(&self, name: &str) -> Result<Option<StoredGrant<Token>>, AdminError> {
-        let all = grants::list(&*self.directory, None).await?;
+        let all = self.stored_tokens(None).await?;
         Ok(all.into_iter().find(|token| token.key.name == name))
     }
 }

@@ -16,7 +16,7 @@ use mailrook_store_api::{
     policies,
     shard::AclGrantee,
 };
-use mailrook_types::{Address, Rights};
+use mailrook_types::{Address, Feature, Rights};
 
 use super::references::is_acl_group;
 use crate::{
@@ -73,6 +73,8 @@ impl RequestHandler {
                 .transpose()
                 .map(|result| ("role", result)),
         );
+        let tokens = run.revoke_tokens().await.transpose();
+        results.extend(tokens.map(|result| ("tokens", result)));
         if record.home.is_here() {
             results.push(("script", run.stop_script().await));
             results.push(("forwarding", run.forward(forward_to).await));
@@ -109,8 +111,10 @@ impl Offboarder<'_> {
                     record.address, home.backend
                 )));
             }
-            let subject = "--forward-to, --auto-reply and --hand-over-to need";
-            self.handler.require_lifecycle_level(subject).await?;
+            self.handler
+                .mailstore
+                .require(Feature::Offboarding)
+                .await??;
         }
         if (request.auto_reply.as_ref()).is_some_and(|text| text.trim().is_empty()) {
             return Err(AdminError::Invalid("the auto-reply is empty".to_owned()));
@@ -188,6 +192,16 @@ impl Offboarder<'_> {
         Ok(grant.await?.map(|grant| StepResult {
             differs: true,
             detail: format!("not an administrator (before: {grant})"),
+        }))
+    }
+
+    /// Revokes the account's API tokens; `None` if it has none.
+    async fn revoke_tokens(&self) -> Result<Option<StepResult>, AdminError> {
+        let (owner, dry_run) = (self.record.id, self.request.dry_run);
+        let count = self.handler.revoke_tokens(owner, dry_run).await?.len();
+        Ok((count > 0).then(|| StepResult {
+            differs: true,
+            detail: format!("all API tokens are revoked (before: {count})"),
         }))
     }
 

@@ -4,3 +4,4 @@ pub(super) mod fixture;
 mod grants;
 mod requests;
 mod sessions;
+mod tokens;

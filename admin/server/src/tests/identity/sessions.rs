@@ -187,7 +187,10 @@ async fn leaving_stops_an_administrators_session_and_tokens() {
         assert_eq!(status(&ownerless).await, 200, "{id}");
         let listed = node.admin("token-list", json!({})).await;
         let tokens = listed["tokens"].as_array().unwrap().iter();
-        assert_eq!(tokens.filter(|of| of["suspended"] == true).count(), 2);
+        // Offboarding deletes the tokens.
+        let kept = if id.ends_with("offboard") { 0 } else { 2 };
+        assert_eq!(tokens.len(), kept + 1, "{id}");
+        assert_eq!(tokens.filter(|of| of["suspended"] == true).count(), kept);
     }
 }
 

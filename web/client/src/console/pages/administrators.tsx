@@ -1,6 +1,6 @@
 /** Administrators and API tokens. */
 import { renderSVG } from "uqr";
-import type { AdministratorInfo, AdminTokenInfo, Role, RoleGrant } from "../api-types.ts";
+import type { AdministratorInfo, AdministratorReply, AdminTokenInfo, Role, RoleGrant } from "../api-types.ts";
 import {
   type Action,
   ActionButton,
@@ -26,6 +26,7 @@ import {
   useLoad,
 } from "../kit/index.ts";
 import { ROLES, scopeOf } from "../roles.ts";
+import { TitledList } from "./parts/notices.tsx";
 
 const GRANT_COLUMNS: Column<{ grant: RoleGrant }>[] = [
   { title: "Role", value: ({ grant }) => ROLES[grant.role].title },
@@ -59,10 +60,25 @@ const TOKEN_COLUMNS: Column<AdminTokenInfo>[] = [
   {
     title: "Owner",
     value: (row) => row.owner ?? "",
-    cell: ({ owner, suspended }) =>
-      suspended ? <Badge tone="warn">{owner ? `${owner} is disabled` : "removed"}</Badge> : (owner ?? ""),
+    cell: ownerCell,
   },
 ];
+
+const grantText = (grant: RoleGrant) => `${ROLES[grant.role].title} in ${scopeOf(grant)}`;
+
+function ownerCell({ owner, suspended, owner_has_no_role, original_grant }: AdminTokenInfo) {
+  if (!suspended) return original_grant ? `${owner} (token reduced from ${grantText(original_grant)})` : (owner ?? "");
+  const cause = owner_has_no_role ? "has no role" : "is disabled";
+  return <Badge tone="warn">{owner ? `${owner} ${cause}` : "removed"}</Badge>;
+}
+
+/** Lists an account's tokens after a change of its role. */
+function tokenReport({ administrator_reply: reply }: { administrator_reply: AdministratorReply }) {
+  const revoked = (reply.revoked_tokens ?? []).map((name) => `${name}: revoked`);
+  const kept = reply.tokens.filter((token) => !token.expired).map(({ name, grant }) => `${name}: ${grantText(grant)}`);
+  const items = [...revoked, ...kept];
+  return items.length > 0 && <TitledList title="The account's API tokens" items={items} />;
+}
 
 export function AdministratorsPage() {
   const load = useLoad(() => call("administrator/list", {}), []);
@@ -183,6 +199,7 @@ const setRole = (existing?: AdministratorInfo): Action => ({
       effect: `The account ${address} ${abilityOf(grant)}${selfWarning(address)}`,
       command: ["admin", "set", address, grantOptions(grant)],
       run: () => call("administrator/set", { address, grant }),
+      result: tokenReport,
       // The navigation and the buttons depend on the role.
       after: () => address === session.value?.name && location.reload(),
     });
@@ -192,9 +209,10 @@ const setRole = (existing?: AdministratorInfo): Action => ({
 const removeRole = ({ address }: AdministratorInfo): Action => ({
   title: "Remove administrator",
   plan: () => ({
-    effect: `The account ${address} will lose its role and its console sessions, and keep its mail.${selfWarning(address)}`,
+    effect: `The account ${address} will lose its role, its console sessions and its API tokens, and keep its mail.${selfWarning(address)}`,
     command: ["admin", "remove", address],
     run: () => call("administrator/remove", { address }),
+    result: tokenReport,
   }),
 });
 

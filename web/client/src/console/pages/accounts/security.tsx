@@ -197,7 +197,7 @@ export function lockOut(address: string): Action {
     plan: () =>
       plan({
         effect:
-          "Closes all sessions, replaces the password, and removes the other passwords and the second factor. Turns off forwarding, the Sieve script and the vacation reply, and holds the account's queued mail.",
+          "Closes all sessions, replaces the password, and removes the other passwords, the second factor and any API tokens. Turns off forwarding, the Sieve script and the vacation reply, and holds the account's queued mail.",
         command: ["account", "lockout", address],
         run: () => call("account-lockout", { address, password }),
         result: ({ lockout }) => <LockoutReport lockout={lockout} password={password} />,
@@ -229,6 +229,7 @@ function LockoutReport({ lockout, password }: { lockout: AccountLockout; passwor
       />
       {isPasswordSet(lockout) && <Secret label="New password" text={password} />}
       <TitledList title="Passwords removed" items={lockout.removed_passwords} />
+      <TitledList title="API tokens revoked" items={lockout.revoked_tokens ?? []} />
       <TitledList
         title="Turned off"
         items={[...(lockout.turned_off ?? []), ...(lockout.second_factor_removed ? ["the second factor"] : [])]}
