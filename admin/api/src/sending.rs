@@ -86,8 +86,8 @@ operations! {
             log_name: "sending-holds";
         }
 
-        /// Ends a hold. The held jobs stay held until `queue-change` releases them. The domain role
-        /// can end only its own holds.
+        /// Ends a hold. The held jobs stay held until `queue-change` releases them: select those
+        /// held as `administrator` or `sending-limit`. The domain role can end only its own holds.
         Release { address: Address } => {
             operation: write "release" in Sending;
             call: release -> (Address, Option<HoldInfo>, bool);

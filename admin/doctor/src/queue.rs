@@ -40,7 +40,7 @@ pub(super) fn judge(notes: &mut FindingsBuilder, queue: &QueueOverview) {
         notes.add(
             Severity::Warning,
             format!("The queue cannot deliver the journal reports for {to}: {cause}."),
-            format!("They stay queued. `mailrook queue list --recipient {to}` lists them, and `mailrook queue retry --recipient {to}` tries again now."),
+            format!("They stay queued. `mailrook queue list --recipient {to}` lists them, and `mailrook queue retry --recipient {to}` tries again now. Held reports need `mailrook queue release ID` or `mailrook queue delete ID`."),
         );
     }
     judge_deferred(notes, queue);

@@ -73,6 +73,7 @@ pub use admin_service::{AdminEntryPoint, StartupHost};
 pub use authenticator::{AdminAuthenticator, ConsoleSignOn};
 pub use auto_rebalance::{AUTO_REBALANCE_TICK, AutoRebalancer, fetch_auto_rebalance};
 pub use backup::BackupHost;
+pub use cluster::UPGRADE_AFTER_MS;
 pub use dkim_rotation::DKIM_ROTATION_TICK;
 pub use doctor::ExaminationInput;
 pub use folder_restore::{FolderRestoreHost, FolderRestoreTask, RestoreMonitor};
@@ -83,7 +84,10 @@ pub use mailrook_auth::account_of_ldap_master;
 pub use migration::MigrationHost;
 pub use node_addresses::{NODE_ADDRESSES_TICK, NodeAddresses};
 pub use node_name::find_node;
-pub use queue::{ShardQueueSummaries, queue_status, undeliverable_backlog, undeliverable_totals};
+pub use queue::{
+    ShardQueueSummaries, quarantine_problem, queue_status, undeliverable_backlog,
+    undeliverable_totals,
+};
 pub use quota::{QUOTA_SWEEP_TICK, QuotaSummary, QuotaSweeper, quota_summary};
 pub use records::{PublicSite, mx_hosts};
 pub use reports::REPORT_COLLECTION_TICK;

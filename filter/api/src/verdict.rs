@@ -7,6 +7,10 @@ use mailrook_types::{AccountId, Address, ReversePath};
 
 /// Verdict of the filter on a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "never stored; a box would cost an allocation per message"
+)]
 pub enum MessageVerdict {
     /// Deliver the message with these instructions.
     Deliver(DeliveryInstructions),
@@ -40,6 +44,8 @@ pub struct DeliveryInstructions {
     pub junk_accounts: Vec<AccountId>,
     /// True to file the message into Junk for all accounts, including added recipients.
     pub is_junk_for_all: bool,
+    /// Names and reasons of the hooks that quarantined the message. If set, all copies are held.
+    pub quarantine: Option<Box<str>>,
     /// Rejection to send if the message would be forwarded to a remote host. `None` allows
     /// forwarding.
     pub forwarding_refusal: Option<SmtpReply>,

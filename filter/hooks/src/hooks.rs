@@ -228,11 +228,11 @@ impl HookSession {
                             id, what, "hook requested an unsupported change"
                         );
                     }
-                    let quarantine = changed.quarantine.take();
-                    combined.junk |= junk || quarantine.is_some();
-                    let remarks = explanation.into_iter().chain(quarantine);
-                    let notes = remarks.map(|text| HookNote::new(name, &text, false));
-                    combined.notes.extend(notes);
+                    let note = |text: String| HookNote::new(name, &text, false);
+                    let quarantine = changed.quarantine.take().map(note);
+                    combined.quarantined_by.extend(quarantine);
+                    combined.junk |= junk;
+                    combined.notes.extend(explanation.map(note));
                     let mut changes = changed.recipients.iter();
                     if changes.any(|change| matches!(change, RecipientChange::Remove(_))) {
                         combined.removed_by.push(name.clone());

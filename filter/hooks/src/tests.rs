@@ -61,8 +61,11 @@ async fn each_filter_sees_what_those_before_it_left() {
     let CombinedVerdict::Pass(changes) = send(&mut session).await else {
         panic!()
     };
-    assert_eq!(changes.notes, [HookNote::new("test", "odd", false)]);
-    assert!(changes.junk);
+    assert_eq!(
+        changes.quarantined_by,
+        [HookNote::new("test", "odd", false)]
+    );
+    assert!(!changes.junk);
     assert_eq!(
         text(CombinedVerdict::Pass(changes)),
         "From: a\r\nX-First: seen\r\n\r\nbody\r\n"

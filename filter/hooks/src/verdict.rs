@@ -22,8 +22,10 @@ pub enum CombinedVerdict {
 pub struct CombinedChanges {
     /// Changed message.
     pub octets: Option<Bytes>,
-    /// A hook classified the message as spam or quarantined it.
+    /// A hook classified the message as spam.
     pub junk: bool,
+    /// Hooks that quarantined the message, with their reasons.
+    pub quarantined_by: Vec<HookNote>,
     /// Changes of recipients, in order.
     pub recipients: Vec<RecipientChange>,
     /// Names of the hooks that removed recipients.

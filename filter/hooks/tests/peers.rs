@@ -261,7 +261,7 @@ async fn libmilter_hears_and_changes_everything() {
         ]
     );
     assert_eq!(changes.reverse_path, Some(ReversePath::Null));
-    assert!(changes.junk);
+    assert_eq!(changes.quarantined_by[0].text, "odd");
 }
 
 async fn start_rspamd() -> Peer {

@@ -94,6 +94,13 @@ pub(crate) fn add_hook_notes(notes: &[HookNote], report: &mut SpamReport) {
     }
 }
 
+/// Describes the hooks that quarantined a message, as in `clamav (Eicar)`; `None` if none did.
+pub(crate) fn quarantine_text(notes: &[HookNote]) -> Option<Box<str>> {
+    let describe = |note: &HookNote| format!("{} ({})", note.hook, note.text);
+    let hooks = Vec::from_iter(notes.iter().map(describe));
+    (!hooks.is_empty()).then(|| hooks.join(", ").into())
+}
+
 /// Converts a change of the recipients.
 pub(crate) fn to_recipient_change(change: hooks::RecipientChange) -> mail_filter::RecipientChange {
     match change {

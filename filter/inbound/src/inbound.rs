@@ -436,7 +436,8 @@ impl InboundConnection {
         let is_junk = assessment.instructions.is_junk_for_all;
         let is_refused =
             assessment.is_forwarded && assessment.instructions.forwarding_refusal.is_some();
-        let counts_as_junk = is_junk || is_refused;
+        let is_quarantined = assessment.instructions.quarantine.is_some();
+        let counts_as_junk = is_junk || is_refused || is_quarantined;
         let MessageAssessment {
             report,
             mut instructions,
@@ -451,12 +452,16 @@ impl InboundConnection {
         if report.has_unknown() {
             count(&state.metrics.failed_open);
         }
-        let outcome = if counts_as_junk { "junk" } else { "accepted" };
+        let outcome = match counts_as_junk {
+            true if is_quarantined => "quarantined",
+            true => "junk",
+            false => "accepted",
+        };
         let (from, client) = (&message.mail.reverse_path, self.address);
         let (score, tests) = (report.score(), report.matched_rules());
         info!(mail = message.id, %from, %client, outcome, %score, tests, "filter verdict");
         report.trace(outcome, state.spam_threshold());
-        instructions.suppress_reports = is_junk;
+        instructions.suppress_reports = is_junk || is_quarantined;
         instructions.spam_percent = Some(score.percent_of(state.spam_threshold()));
         let field = report.status_field(is_junk, state.spam_threshold());
         instructions.header_fields.extend_from_slice(&field);

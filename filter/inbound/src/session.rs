@@ -239,6 +239,7 @@ async fn run_hooks(
         hooks::CombinedVerdict::Pass(changes) => {
             hook_adapter::add_hook_notes(&changes.notes, &mut assessment.report);
             let instructions = &mut assessment.instructions;
+            instructions.quarantine = hook_adapter::quarantine_text(&changes.quarantined_by);
             if changes.junk {
                 instructions.junk_accounts.clone_from(&assessment.accounts);
                 instructions.is_junk_for_all = true;

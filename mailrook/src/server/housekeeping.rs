@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use mailrook_admin_cluster::{UPGRADE_TICK, UpgradeTimer};
 use mailrook_admin_server::{
     AUTO_REBALANCE_TICK, AutoRebalancer, DKIM_ROTATION_TICK, FORWARDING_SWEEP_TICK,
     NODE_ADDRESSES_TICK, QUOTA_SWEEP_TICK, QuotaSweeper, REPORT_COLLECTION_TICK, RequestHandler,
@@ -10,11 +11,13 @@ use mailrook_cluster::RaftRole;
 use mailrook_cluster::simulation::run_blocking;
 use mailrook_health::forgotten_quarantine;
 use mailrook_jmap_submission::complete_interrupted_undos;
-use mailrook_sender::{UNDELIVERABLE_EXPIRY_TICK, UndeliverableExpiry};
-use mailrook_store_api::{StoreError, meta::LEVEL_READ_LEASES};
+use mailrook_sender::{
+    QUARANTINE_TICK, UNDELIVERABLE_EXPIRY_TICK, UndeliverableExpiry, measure_quarantine,
+};
+use mailrook_store_api::StoreError;
 use mailrook_store_client::StoreClient;
 use mailrook_supervisor::{Schedule, Supervisor, record_result};
-use mailrook_types::{ShardId, Timestamp, millis};
+use mailrook_types::{Feature, ShardId, Timestamp, millis};
 use tokio::time::sleep;
 use tracing::info;
 
@@ -86,6 +89,15 @@ pub(super) fn start(
         |(running, client)| Box::pin(expire_undeliverable(running, client)),
     );
     jobs.spawn_periodic(
+        "quarantine-limit",
+        on_leader(QUARANTINE_TICK),
+        (Arc::clone(running), client.clone()),
+        |(running, client)| {
+            let bytes_max = running.config.read().outgoing.quarantine_size_max.0;
+            Box::pin(measure_quarantine(client, client, bytes_max))
+        },
+    );
+    jobs.spawn_periodic(
         "report-collection",
         on_leader(REPORT_COLLECTION_TICK),
         admin.clone(),
@@ -114,6 +126,14 @@ pub(super) fn start(
         on_leader(QUOTA_SWEEP_TICK),
         admin.clone(),
         |admin, sweeper: &mut QuotaSweeper| Box::pin(sweeper.tick(admin, Timestamp::now())),
+    );
+    jobs.spawn_stateful(
+        "feature-level",
+        on_leader(UPGRADE_TICK),
+        Arc::clone(running),
+        |running, timer: &mut UpgradeTimer| {
+            Box::pin(async move { Some(running.upgrade()?.tick(timer).await) })
+        },
     );
     if (running.store.read().as_ref()).is_some_and(|store| store.cluster.is_some()) {
         jobs.spawn_stateful(
@@ -148,7 +168,7 @@ fn undo_schedule(running: &Arc<RunningServer>, client: &StoreClient) -> Schedule
     let (running, client) = (Arc::clone(running), client.clone());
     // Below this level the leader may run a release that does not complete undos.
     Schedule::every(UNDO_CHECK_INTERVAL)
-        .only_if(move || leads_meta_group(&running) || !client.has_reached(LEVEL_READ_LEASES))
+        .only_if(move || leads_meta_group(&running) || !client.has_reached(Feature::UndoCompletion))
 }
 
 /// Removes expired data from shards that receive no commands; if disk space is low, also removes

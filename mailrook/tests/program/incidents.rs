@@ -156,6 +156,18 @@ fn outbound_spike_is_held_and_per_sender_limits_and_relay_hosts_apply() {
     sent.push("g@partner.test");
     default.expect(&sent);
 
+    // Quarantined mail outlasts an account's hold, whichever came first.
+    done("rule add --origin submitted --recipient @q.test --action hold");
+    submit(&mut smtp, &["before@q.test"]);
+    done("sending hold ann@a.test");
+    submit(&mut smtp, &["after@q.test"]);
+    for options in [" --ongoing", " --ongoing --delete --yes", ""] {
+        let said = done(&format!("queue release --account {USER}{options}"));
+        assert!(said.contains("2 jobs stay held for the reason"), "{said}");
+    }
+    expect_json(node, "queue summary", "/held", json!(2));
+    done("queue delete --reason rule --yes");
+
     let (_, _, warned) = node.run(&["sending", "relay", "set", "typo@a.test", "127.0.0.1"]);
     assert!(
         warned.contains("neither an account nor an alias"),
@@ -177,4 +189,37 @@ fn outbound_spike_is_held_and_per_sender_limits_and_relay_hosts_apply() {
     let shown = node.json(&["sending", "limits", USER, "--json"]).unwrap();
     let count = shown["limits"]["messages"]["count"].as_u64();
     assert!(count.is_some_and(|count| count <= 6), "{shown}");
+}
+
+#[test]
+fn status_reports_a_full_quarantine_until_its_advice_is_followed() {
+    let mut machines = Machines::new(1);
+    machines.nodes[0].configure(&failing_dns());
+    machines.nodes[0].configure("[outgoing]\nquarantine_size_max = \"1MB\"\n");
+    machines.start(1);
+    let node = &machines.nodes[0];
+    let done = |line: &str| node.done(&line.split(' ').collect::<Vec<_>>());
+    done("domain add a.test");
+    let added = node.run_typing(&["account", "add", USER, "--password-stdin"], PASSWORD);
+    assert_eq!(added.0, 0, "{added:?}");
+    done("rule add --origin submitted --sender @a.test --action hold");
+    // Each destination is a job, which counts as 16 KiB.
+    let to = Vec::from_iter((0..70).map(|number| format!("x@d{number}.test")));
+    submit(
+        &mut log_in(node),
+        &Vec::from_iter(to.iter().map(String::as_str)),
+    );
+    let step = "queue delete --reason rule";
+    let expect_advice = |is_expected: bool| {
+        until("the quarantine is measured", || {
+            let status = node.run(&["status"]).1;
+            let words = Vec::from_iter(status.split_whitespace()).join(" ");
+            (words.contains(step) == is_expected)
+                .then_some(())
+                .ok_or(status)
+        });
+    };
+    expect_advice(true);
+    done(&format!("{step} --yes"));
+    expect_advice(false);
 }

@@ -12,7 +12,7 @@ use mailrook_store_api::{
     MailQueue, StoreError,
     shard::{
         ClaimedDeliveryJob, DeduplicationKey, DeliveryJobAction, DeliveryJobId, DeliveryJobInfo,
-        DeliveryJobState, EnqueueAckConfirmation, JobReportOutcome, QueuedMessageId,
+        DeliveryJobState, EnqueueAckConfirmation, HoldReason, JobReportOutcome, QueuedMessageId,
         QueuedMessageInfo, QueuedRecipient,
     },
 };
@@ -124,7 +124,11 @@ async fn report(
             part.under_way += 1;
             continue;
         }
-        let job = as_claimed(shown, listed);
+        let mut job = as_claimed(shown, listed);
+        if listed.hold.as_ref().map(|hold| hold.reason) == Some(HoldReason::Rule) {
+            // Quarantined content must not leave in a bounce, whatever RET asks (RFC 3461 §4.3).
+            job.envelope.return_full = Some(false);
+        }
         let body = QueuedBodyReader::new(Arc::clone(queue), shard, &job);
         let failed = FailedJob {
             queue: &**queue,
@@ -246,10 +250,12 @@ mod tests {
 
     use mailrook_store_api::{
         OutgoingMessage, PreparedMessage,
-        shard::{JobClaimRequest, NewDeliveryJob, QueuedDsnNotify, QueuedEnvelope},
+        shard::{
+            HoldOwner, JobClaimRequest, JobHold, NewDeliveryJob, QueuedDsnNotify, QueuedEnvelope,
+        },
     };
     use mailrook_store_memory::MemoryCluster;
-    use mailrook_types::{ReversePath, StoreClientId};
+    use mailrook_types::{Feature, ReversePath, StoreClientId};
 
     use super::*;
     use crate::testing::{domain, envelope, recipient};
@@ -341,12 +347,29 @@ mod tests {
         assert!(!text.contains("silent@"));
     }
 
+    #[tokio::test]
+    async fn bounce_of_quarantined_mail_returns_only_the_header() {
+        let twin = MemoryCluster::new();
+        let job = queue(&twin, envelope(), vec![recipient("r@remote.test")]).await;
+        let hold = JobHold {
+            reason: HoldReason::Rule,
+            owner: HoldOwner::Site,
+            detail: String::new(),
+            since: Timestamp::now(),
+        };
+        twin.hold_jobs(SHARD, vec![job], hold).await.unwrap();
+        assert_eq!(ask(&twin, &[job]).await.unwrap().reported, 1);
+        let (_, text) = &queued(&twin).await[0];
+        assert!(text.contains("Subject: x\r\n"), "{text}");
+        assert!(!text.contains("\r\ntext\r\n"), "{text}");
+    }
+
     /// Simulates a process that dies between the report and the removal of the job, which are
     /// separate steps below the feature level of custody.
     #[tokio::test]
     async fn begun_twice_it_is_reported_once() {
         let twin = MemoryCluster::new();
-        twin.set_level(13);
+        twin.set_level(Feature::Custody.level() - 1);
         let job = queue(&twin, envelope(), vec![recipient("r@remote.test")]).await;
         let store: Arc<dyn MailQueue> = Arc::new(twin.clone());
         store

@@ -171,7 +171,7 @@ async fn try_deliver(
     let mut discards = Discards::default();
     let judged = judge(context, filter, transaction, octets, memory, &mut discards);
     let Some(mut judged) = judged.await? else {
-        let acknowledged_queued = journal::write(context, entry, &[], b"").await?;
+        let acknowledged_queued = journal::write(context, entry, &[], b"", None).await?;
         discards.trace();
         let replies = vec![stored_reply(trace.id); named];
         return Ok(DeliveryReplies {
@@ -180,8 +180,12 @@ async fn try_deliver(
         });
     };
     let looping = mem::take(&mut judged.looping);
-    let held = mem::take(&mut judged.held);
+    let mut held = mem::take(&mut judged.held);
     let mut prepared = prepare(context, judged, &mut discards).await?;
+    if let Some(hold) = &prepared.quarantine {
+        held = held::hold_all(&prepared.rcpts, hold);
+    }
+    let without_room = Box::pin(held::check_room(context, &mut prepared, &held)).await?;
 
     if let Some(direct) = context.direct {
         direct.pass_fence().await?;
@@ -190,7 +194,8 @@ async fn try_deliver(
         .closing_sessions
         .wait_until_decided(&prepared.key)
         .await;
-    let journaled = journal::write(context, entry, &prepared.rcpts, &prepared.added_fields).await?;
+    let (fields, quarantine) = (&prepared.added_fields, prepared.quarantine.as_deref());
+    let journaled = journal::write(context, entry, &prepared.rcpts, fields, quarantine).await?;
     let mut enqueued = Box::pin(held::enqueue_held(context, &mut prepared, &held)).await?;
     let reverse_path = &prepared.mail.reverse_path;
     let mut plan = DeliveryPlan::new(&prepared.rcpts, reverse_path, trace, &prepared.added_fields);
@@ -224,6 +229,9 @@ async fn try_deliver(
     match outgoing::enqueue(context, &prepared, &plan, &decision.queued, None).await {
         Ok(queued) => enqueued = enqueued.merge(queued),
         Err(error) => decision.refuse_queued(conditions, &reply_to_error(&error)),
+    }
+    if !without_room.is_empty() {
+        decision.defer(conditions, &without_room, &held::no_room_reply());
     }
     let retried = decision.retried_recipients(&plan, &outcomes, enqueued.has_new_message);
     let mut acknowledged_queued = enqueued.confirmations;

@@ -14,6 +14,7 @@ mod listeners;
 mod mail_filter;
 mod outgoing;
 mod outgoing_content;
+mod quarantine;
 mod queued;
 mod relay_permission;
 mod replayed_clients;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum HoldReason {
-    /// Held by an access rule
+    /// Held by an access rule or a hook
     Rule,
     /// Held by `mailrook queue hold` or a lockout
     Administrator,

@@ -20,7 +20,12 @@ use mailrook_types::Address;
 use serde::Serialize;
 
 use super::{
-    SelectionArguments, find, holds::warn_of_held_senders, jobs, list::each_page, missing,
+    SelectionArguments, find,
+    holds::warn_of_held_senders,
+    jobs,
+    list::each_page,
+    missing,
+    other_holds::{OtherHolds, SparedHolds},
 };
 use crate::{CliError, Context, confirm::confirm, output::counted};
 
@@ -34,6 +39,9 @@ const NAMED_RECIPIENTS_MAX: usize = 20;
 /// Jobs selected for a change.
 #[derive(Debug, Default)]
 struct SelectedJobs {
+    /// Holds whose jobs no filter selects.
+    spared: SparedHolds,
+    other_holds: OtherHolds,
     jobs: BTreeMap<QueuedJobName, DeliveryState>,
     /// Journal reports among the jobs that a filter has selected.
     reports: Vec<QueuedJobName>,
@@ -55,6 +63,9 @@ pub(crate) struct ChangeResult {
     under_way_jobs: u64,
     /// Number of jobs that were not released, because the hold is not the caller's.
     pub(crate) denied_jobs: u64,
+    /// Matching jobs that were left out, because they are held for another reason.
+    #[serde(skip_serializing_if = "OtherHolds::is_empty")]
+    pub(super) other_holds: OtherHolds,
     /// Number of selected jobs that were already held.
     held_jobs: u64,
     /// Number of selected jobs that were being sent.
@@ -73,7 +84,8 @@ pub(super) fn run(
     sure: bool,
     context: &Context,
 ) -> Result<(), CliError> {
-    let mut chosen = context.ask_all(|client| async move { choose(&client, which).await })?;
+    let mut chosen =
+        context.ask_all(|client| async move { choose(&client, which, change).await })?;
     let names_archive = matches!(which.filter.to, Some(QueueAddressFilter::Address(_)));
     if matches!(change, QueueAction::Delete | QueueAction::Bounce) && !names_archive {
         chosen.spare_reports(context);
@@ -83,7 +95,9 @@ pub(super) fn run(
         warn_of_held_senders(&messages, context);
     }
     let changed = confirm_and_apply(chosen, change, sure, context)?;
-    context.output.print(&changed, || told(&changed, change));
+    context.output.print(&changed, || {
+        told(&changed, change) + &changed.other_holds.text()
+    });
     if change == QueueAction::Hold
         && let Some(user) = which.filter.asked().user
     {
@@ -96,14 +110,18 @@ pub(super) fn run(
 }
 
 /// Applies the change to the jobs that match any of the filters, and prints no result.
-pub(crate) fn change_matching(
+pub(super) fn change_matching(
     filters: &[QueueFilter],
+    spared: SparedHolds,
     change: QueueAction,
     sure: bool,
     context: &Context,
 ) -> Result<ChangeResult, CliError> {
     let chosen = context.ask_all(|client| async move {
-        let mut chosen = SelectedJobs::default();
+        let mut chosen = SelectedJobs {
+            spared,
+            ..SelectedJobs::default()
+        };
         for filter in filters {
             chosen.add_matching(&client, filter.clone()).await?;
         }
@@ -159,7 +177,14 @@ impl SelectedJobs {
         filter: QueueFilter,
     ) -> Result<(), CliError> {
         let wanted = filter.to.clone();
-        let take = |page: Vec<QueuedJobInfo>| {
+        let take = |mut page: Vec<QueuedJobInfo>| {
+            page.retain(|job| match &job.hold {
+                Some(hold) if self.spared.includes(hold) => {
+                    self.other_holds.add(hold.reason);
+                    false
+                }
+                _ => true,
+            });
             if let Some(wanted) = &wanted {
                 let recipients = page.iter().flat_map(|job| &job.recipients);
                 let others = recipients.filter(|to| !wanted.is(&to.address));
@@ -203,10 +228,15 @@ fn confirm_and_apply(
 async fn choose(
     client: &AdminClient,
     which: &SelectionArguments,
+    change: QueueAction,
 ) -> Result<SelectedJobs, CliError> {
     let mut chosen = SelectedJobs::default();
     if which.ids.is_empty() {
-        chosen.add_matching(client, which.filter.asked()).await?;
+        let filter = which.filter.asked();
+        if change == QueueAction::Release {
+            chosen.spared = SparedHolds::by_release(&filter);
+        }
+        chosen.add_matching(client, filter).await?;
     }
     let mut all = Vec::new();
     for name in &which.ids {
@@ -291,6 +321,7 @@ async fn carry_out(
         denied_jobs: 0,
         held_jobs,
         sending_jobs,
+        other_holds: chosen.other_holds,
         other_recipients: chosen.other_recipients,
         unreached: chosen.unreached,
     };
@@ -330,7 +361,7 @@ async fn carry_out(
 }
 
 fn told(changed: &ChangeResult, change: QueueAction) -> String {
-    if changed.chosen == 0 {
+    if changed.chosen == 0 && changed.other_holds.is_empty() {
         return "No matching mail is queued.".to_owned();
     }
     let (one, many) = match change {
@@ -413,6 +444,7 @@ mod tests {
             under_way_jobs: 0,
             denied_jobs: 0,
             held_jobs: 0,
+            other_holds: OtherHolds::default(),
             sending_jobs: 0,
             other_recipients: BTreeSet::new(),
             unreached: Vec::new(),

@@ -12,7 +12,7 @@ use mailrook_admin_api::{
 use mailrook_types::Address;
 use serde_json::json;
 
-use super::change::change_matching;
+use super::{change::change_matching, other_holds::SparedHolds};
 use crate::{
     CliError, Context,
     output::{counted, table},
@@ -29,7 +29,13 @@ struct HoldState {
 pub(super) fn hold(address: Address, reason: String, context: &Context) -> Result<(), CliError> {
     let state = ask_for_hold(context, SendingRequest::hold(address, reason))?;
     let user = &state.user;
-    let jobs = change_matching(&[outbound_of(user)], QueueAction::Hold, true, context)?;
+    let jobs = change_matching(
+        &[outbound_of(user)],
+        SparedHolds::Nothing,
+        QueueAction::Hold,
+        true,
+        context,
+    )?;
     let value = json!({"user": user, "hold": state.hold, "changed": state.changed,
                        "held_jobs": jobs.changed_jobs, "sending_jobs": jobs.sending_jobs});
     context.output.print(&value, || {
@@ -69,14 +75,17 @@ pub(super) fn release(
             ..filter
         }))
     };
+    let change = |filters: &[QueueFilter], action, sure| {
+        change_matching(filters, SparedHolds::NotOngoing, action, sure, context)
+    };
     let (mut deleted_jobs, mut kept_jobs) = (0, 0);
     if delete {
-        let deleted = change_matching(&held(false), QueueAction::Delete, yes, context)?;
+        let deleted = change(&held(false), QueueAction::Delete, yes)?;
         // The hold stays, or the mail in an unreachable shard would be sent.
         deleted.require_all_shards()?;
         // Forwarded mail may be the only copy of somebody else's message, and an intruder may have
         // set up the forwarding. So it is neither deleted nor sent.
-        let kept = change_matching(&held(true), QueueAction::Hold, true, context)?;
+        let kept = change(&held(true), QueueAction::Hold, true)?;
         kept.require_all_shards()?;
         (deleted_jobs, kept_jobs) = (deleted.changed_jobs, kept.chosen);
     }
@@ -87,11 +96,12 @@ pub(super) fn release(
         redirected: (kept_jobs > 0).then_some(false),
         ..all_of(user)
     };
-    let released = change_matching(&[rest], QueueAction::Release, true, context)?;
+    let released = change(&[rest], QueueAction::Release, true)?;
     let released_jobs = released.changed_jobs;
     let value = json!({"user": user, "hold": ended.hold, "changed": ended.changed,
                        "deleted_jobs": deleted_jobs, "released_jobs": released_jobs,
-                       "kept_jobs": kept_jobs, "denied_jobs": released.denied_jobs});
+                       "kept_jobs": kept_jobs, "denied_jobs": released.denied_jobs,
+                       "other_holds": released.other_holds});
     context.output.print(&value, || {
         let mut text = match ended.changed {
             true => format!("Ended the hold on {user}."),
@@ -104,6 +114,7 @@ pub(super) fn release(
             text += &format!(" Released {}.", queued_jobs(released_jobs));
         }
         text += &released.denied_text();
+text += &released.other_holds.text();
         if kept_jobs > 0 {
             text += &format!(
                 "\nKept {} on hold: mail that the account received and forwarded, perhaps without a \

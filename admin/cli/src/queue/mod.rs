@@ -4,6 +4,7 @@ mod change;
 mod holds;
 mod list;
 mod message;
+mod other_holds;
 mod summary;
 
 use clap::{
@@ -81,7 +82,7 @@ pub enum Command {
     Release {
         #[command(flatten)]
         which: SelectionArguments,
-        /// End the account's ongoing hold, and release all its held mail
+        /// End the account's ongoing hold, and release the mail that it held
         #[arg(long, requires = "user", conflicts_with_all = OTHER_THAN_ACCOUNT, conflicts_with = "reason")]
         ongoing: bool,
         /// With --ongoing: delete the held mail without notifying the sender; forwarded mail stays

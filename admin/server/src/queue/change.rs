@@ -128,18 +128,22 @@ impl RequestHandler {
         let messages = names.iter().map(|job| job.message()).collect();
         // Without owners on record, a domain could not even delete the mail that it holds itself.
         let knows_owners = self.queue.has_custody().await?;
-        // Each owner's jobs need a command of their own, because a hold names one owner.
-        let mut by_owner: BTreeMap<Option<Domain>, Vec<NamedJob>> = BTreeMap::new();
+        // A command names one hold, so each owner and rule needs its own.
+        let mut by_hold: BTreeMap<_, Vec<NamedJob>> = BTreeMap::new();
         for job in self.jobs_of(messages).await? {
             if names.contains(&job.name)
                 && let Some(owner) = change.admit(&job, knows_owners, &mut tally.denied)
             {
-                by_owner.entry(owner).or_default().push(job);
+                let rule = change.kept_rule(&job);
+                by_hold.entry((owner, rule)).or_default().push(job);
             }
         }
-        for (owner, mut jobs) in by_owner {
+        for ((owner, rule), mut jobs) in by_hold {
             let owner = owner.map_or(HoldOwner::Site, HoldOwner::Domain);
-            let hold = change.by.hold(owner);
+            let mut hold = change.by.hold(owner);
+            if let Some(rule) = rule {
+                (hold.reason, hold.detail) = (HoldReason::Rule, rule);
+            }
             let counts = self.apply(change.action, shard, &jobs, &hold).await?;
             tally.counts.removed += counts.removed;
             tally.counts.reported += counts.reported;
@@ -219,6 +223,14 @@ impl Change<'_> {
             }
             _ => Some(Some(scope.primary_domain(domain))),
         }
+    }
+
+    /// Returns the rule that remains the reason of a job's hold if the site takes that over.
+    /// Otherwise the release of the administrator's holds would end the quarantine.
+    fn kept_rule(&self, job: &NamedJob) -> Option<String> {
+        let hold = job.info.hold.as_ref()?;
+        (self.action == QueueAction::Hold && hold.reason == HoldReason::Rule)
+            .then(|| hold.detail.clone())
     }
 
     /// True if the action changes the job, judging by its state just before.

@@ -11,6 +11,7 @@ mod content;
 mod filter;
 mod named_job;
 mod overview;
+mod quarantine;
 mod queue_info;
 mod senders;
 mod undeliverable;
@@ -43,6 +44,7 @@ pub(crate) use audit_details::split_audit_subject;
 pub(crate) use content::check_subject_count;
 pub(crate) use named_job::NamedJob;
 pub use overview::{ShardQueueSummaries, queue_status};
+pub use quarantine::quarantine_problem;
 pub(crate) use senders::SENDERS_MAX;
 pub use undeliverable::{undeliverable_backlog, undeliverable_totals};
 

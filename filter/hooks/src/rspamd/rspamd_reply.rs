@@ -147,7 +147,9 @@ pub fn parse_reply(octets: &[u8]) -> Result<HookVerdict, String> {
     let mut junk = false;
     match (action, reject.as_deref()) {
         ("reject", Some("discard")) | ("discard", _) => return Ok(HookVerdict::Discard),
-        ("reject", Some("quarantine")) | ("quarantine", _) => junk = true,
+        ("reject", Some("quarantine")) | ("quarantine", _) => {
+            edits.changed.quarantine = Some(message.unwrap_or_else(|| explanation.clone()));
+        }
         ("reject", _) => return Ok(HookVerdict::Refuse(refusal(message))),
         ("soft reject", _) => return Ok(HookVerdict::Refuse(temporary_refusal(message))),
         ("add header", _) => {

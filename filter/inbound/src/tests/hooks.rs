@@ -5,8 +5,8 @@ use std::time::Duration;
 use mailrook_config::{
     HookConfig, HookFailureConfig, HookMailSource, HookProtocolConfig, TimeSpan,
 };
-use mailrook_store_api::{AccountDirectory, meta::MetaCommand};
-use mailrook_types::Address;
+use mailrook_store_api::{AccountDirectory, MailQueue, meta::MetaCommand};
+use mailrook_types::{Address, ShardId};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
@@ -87,16 +87,21 @@ async fn a_milter_refuses_or_wants_it_in_quarantine() {
     let reply = front.send(GOOD, "a@good.test", LETTER).await;
     assert!(reply.starts_with("250"), "{reply}");
     assert!(front.mail("INBOX").await.is_empty());
-    assert!(front.mail("Junk").await[0].contains("guard=odd"));
-    // Other commands have no field of ours.
+    assert!(front.mail("Junk").await.is_empty());
     let alias = MetaCommand::AddAlias {
         address: Address::parse("away@example.test").unwrap(),
         targets: vec![Address::parse("x@elsewhere.test").unwrap()],
     };
     rig.twin.command(alias).await.unwrap();
     let away = front.send_to(GOOD, "a@good.test", "away@example.test", LETTER);
-    assert!(away.await.starts_with("550 5.7.1"));
-    assert_eq!(rig.queued().await, 0);
+    assert!(away.await.starts_with("250"));
+    let listed = rig.twin.list_jobs(ShardId(1), None, None, 10).await;
+    let holds = listed
+        .unwrap()
+        .0
+        .into_iter()
+        .map(|job| job.hold.unwrap().detail);
+    assert_eq!(Vec::from_iter(holds), ["hook guard (odd)"; 2]);
 }
 
 #[tokio::test]

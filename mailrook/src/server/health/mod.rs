@@ -14,7 +14,8 @@ use mailrook_account_sync::service::fetch_status;
 use mailrook_admin_api::ServerStatus;
 use mailrook_admin_cluster::refused_mail;
 use mailrook_admin_server::{
-    ServerHost, queue_status, sending_problems, unfinished_renames, unfinished_restores,
+    ServerHost, quarantine_problem, queue_status, sending_problems, unfinished_renames,
+    unfinished_restores,
 };
 use mailrook_health::{HealthReport, fetch_reports, merge_reports};
 use mailrook_migrate_service::fetch_summary;
@@ -48,7 +49,7 @@ impl RunningServer {
             configured => configured,
         };
         let own = HealthReport::of(&status, &self.config.read());
-        let (queue, cluster, backup, unfinished, migrations, sync, reports) = futures::join!(
+        let (queue, cluster, backup, unfinished, migrations, sync, upgrade, reports) = futures::join!(
             async {
                 let cache = &self.health_metrics.queue;
                 if let Some(recent) = cache.recent().filter(|_| freshness == Freshness::Cached) {
@@ -69,12 +70,13 @@ impl RunningServer {
             self.backups.status(freshness == Freshness::Cached),
             async {
                 let client = &store.as_ref()?.looking;
-                let (restores, renames, holds) = futures::join!(
+                let (restores, renames, holds, quarantine) = futures::join!(
                     unfinished_restores(client),
                     unfinished_renames(client),
                     sending_problems(client),
+                    quarantine_problem(client),
                 );
-                Some([restores, renames, holds].concat())
+                Some([restores, renames, holds, Vec::from_iter(quarantine)].concat())
             },
             async {
                 // An unreachable store is reported separately.
@@ -86,10 +88,11 @@ impl RunningServer {
                 let status = fetch_status(client, client, self.account_sync.is_some());
                 status.await.ok().flatten()
             },
+            async { self.upgrade()?.status().await.ok() },
             fetch_reports(store.as_ref()),
         );
         (status.queue, status.backup, status.migrations) = (queue, backup, migrations);
-        status.account_sync = sync;
+        (status.account_sync, status.upgrade) = (sync, upgrade);
         match cluster {
             Some(Ok(cluster)) => {
                 status.refuses = refused_mail(&cluster);

@@ -4,11 +4,11 @@ use std::{sync::Arc, time::Duration};
 
 use mailrook_store_api::{
     MailQueue, OutgoingMessage, PreparedMessage,
-    shard::{HoldOwner, HoldReason, JobHold, LEVEL_CUSTODY, NewDeliveryJob, SenderTrust},
+    shard::{HoldOwner, HoldReason, JobHold, NewDeliveryJob, SenderTrust},
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_trace::{Recorder, Tracer};
-use mailrook_types::{ShardId, Timestamp};
+use mailrook_types::{Feature, ShardId, Timestamp};
 
 use super::{
     failing_targets::{REUSED_FOR, TARGETS_MAX},
@@ -153,11 +153,28 @@ async fn longest_list_fits_in_a_setting_and_keeps_the_largest_targets() {
 #[tokio::test]
 async fn holds_below_level_14_have_no_reason_and_never_expire() {
     let cluster = MemoryCluster::new();
-    cluster.set_level(LEVEL_CUSTODY - 1);
+    cluster.set_level(Feature::Custody.level() - 1);
     let (reason, trust) = (HoldReason::Undeliverable, SenderTrust::Unauthenticated);
     hold(&cluster, "kept", reason, trust, day(0)).await;
     expiry(&cluster, 0).run(day(40)).await.unwrap();
-    cluster.set_level(LEVEL_CUSTODY);
+    cluster.set_level(Feature::Custody.level());
     expiry(&cluster, 0).run(day(40)).await.unwrap();
     assert_eq!(cluster.summary(SHARD).await.unwrap().held, 1);
+}
+
+#[tokio::test]
+async fn quarantine_and_undeliverable_mail_have_separate_limits() {
+    use HoldReason::{Administrator, Rule, Undeliverable};
+    let cluster = MemoryCluster::new();
+    for reason in [Rule, Undeliverable, Administrator, Rule] {
+        hold(&cluster, "r", reason, SenderTrust::Trusted, day(0)).await;
+    }
+    for (bytes_max, is_full) in [(2 * JOB_BYTES - 1, true), (2 * JOB_BYTES, false)] {
+        let measured = crate::measure_quarantine(&cluster, &cluster, bytes_max);
+        measured.await.unwrap();
+        assert_eq!(crate::is_quarantine_full(&cluster).await.unwrap(), is_full);
+        expiry(&cluster, 1).run(day(1)).await.unwrap();
+        assert_eq!(FullStore::read(&cluster).await.unwrap(), None);
+    }
+    assert_eq!(queued(&cluster).await.len(), 4);
 }

@@ -9,15 +9,15 @@ use mailrook_filter_api::{
 use mailrook_smtp_proto::{EnhancedCode, MailCommand, ReplyCode, RetParameter, SmtpReply};
 use mailrook_store_api::{
     StoreError,
-    shard::{Custody, DeduplicationKey, LEVEL_CUSTODY, MessageProvenance, SenderTrust},
+    shard::{Custody, DeduplicationKey, JobHold, MessageProvenance, SenderTrust},
 };
-use mailrook_types::AccountId;
+use mailrook_types::{AccountId, Feature};
 
 use super::{
     DeliveryContext, Discards,
     decision::has_remote_recipients,
     deduplication_key::{has_message_id, random_key},
-    held::HeldDestinations,
+    held::{HeldDestinations, hook_hold},
     homes, outgoing,
     rules::{AllowRules, MessageRules},
     sender_account, sieve,
@@ -66,6 +66,8 @@ pub(super) struct PreparedDelivery {
     pub(super) provenance: MessageProvenance,
     /// Custody as the recipients' scripts get it. See also [`Self::queued_custody`].
     pub(super) custody: Custody,
+    /// Hold on all copies and journal reports, if a hook quarantined the message.
+    pub(super) quarantine: Option<Box<JobHold>>,
     /// True if copies have been moved out of `rcpts` and queued on hold.
     pub(super) has_held_copies: bool,
     /// Header to return in a success DSN. Empty if none is requested.
@@ -251,6 +253,7 @@ pub(super) async fn prepare(
         key,
         provenance,
         custody,
+        quarantine: (instructions.quarantine).map(|hooks| Box::new(hook_hold(context, &hooks))),
         has_held_copies: false,
         authentication: instructions.authentication,
         mail,
@@ -292,8 +295,8 @@ pub(super) fn take_body(
 /// True if no host may send a DSN for the message: it is spam, or fails SPF.
 ///
 /// Forwarded mail fails SPF too, and may bounce if its sender is the authenticated author. Below
-/// [`LEVEL_CUSTODY`] it may not, because only then does a forwarding account keep a copy, and the
-/// queue has no other way to save the message.
+/// [`Feature::Custody`] it may not, because only then does a forwarding account keep a copy, and
+/// the queue has no other way to save the message.
 async fn is_probably_forged(
     context: &DeliveryContext<'_>,
     instructions: &DeliveryInstructions,
@@ -305,7 +308,7 @@ async fn is_probably_forged(
     let mailstore = &context.shared.dependencies.mailstore;
     trust != SenderTrust::Trusted
         || !matches!(
-            mailstore.has_known_feature_level(LEVEL_CUSTODY).await,
+            mailstore.has_known_feature(Feature::Custody).await,
             Ok(true)
         )
 }

@@ -130,11 +130,6 @@ impl<'a> MessageRules<'a> {
                 None => plan.add(at, rcpt, verdicts, context.trace.at, discards),
             }
         }
-        if !plan.held.is_empty() && context.shared.outgoing.is_none() {
-            return Err(deferral(
-                "the message must be held, but this server has no queue",
-            ));
-        }
         (instructions.junk_accounts).extend(plan.junk.difference(&plan.delivered));
         Ok(plan.held)
     }
@@ -349,6 +344,6 @@ fn note_accepted_for_others(address: &Address, outcome: &str) {
     );
 }
 
-fn deferral(text: &'static str) -> SmtpReply {
+pub(super) fn deferral(text: &'static str) -> SmtpReply {
     SmtpReply::new(ReplyCode::LocalError451, EnhancedCode::NOT_AUTHORISED, text)
 }

@@ -2,8 +2,9 @@
 //!
 //! The reports are queued before any recipient gets the message, so no mail is delivered without
 //! them. The queue deduplicates them like other mail, by a key of their own. They have the null
-//! sender and no account, so no bounce, sending limit or hold applies to them. This file journals
-//! a message when it is accepted, and [`queued`] the mail that is created later.
+//! sender and no account, so no bounce, sending limit or sending hold applies to them. A hook's
+//! quarantine does, because they contain the message. This file journals a message when it is
+//! accepted, and [`queued`] the mail that is created later.
 
 mod envelope;
 mod index;
@@ -19,7 +20,7 @@ use mailrook_sieve_delivery::offload;
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 use mailrook_store_api::{
     StoreError, Transmission,
-    shard::{DeduplicationKey, EnqueueAckConfirmation},
+    shard::{DeduplicationKey, EnqueueAckConfirmation, JobHold, NewDeliveryJob},
 };
 use mailrook_types::BlobHash;
 
@@ -90,6 +91,7 @@ impl JournalEntry {
         &self,
         context: &DeliveryContext<'_>,
         added_fields: &[u8],
+        hold: Option<&JobHold>,
     ) -> Result<Vec<EnqueueAckConfirmation>, StoreError> {
         let directory = &*context.shared.dependencies.directory;
         let senders = self.envelope.sender_subjects(context, &self.original);
@@ -135,7 +137,7 @@ impl JournalEntry {
         for some in due.chunks(CONCURRENT_REPORTS_MAX) {
             let mut queued = Vec::new();
             for report in some {
-                queued.push(enqueue(outgoing, &writer, report, transmission));
+                queued.push(enqueue(outgoing, &writer, report, transmission, hold));
             }
             confirmations.extend(try_join_all(queued).await?.into_iter().flatten());
         }
@@ -179,18 +181,20 @@ pub(crate) async fn load(
 }
 
 /// Queues the journal reports of a message, or returns the reply that defers it. `rcpts` and
-/// `added_fields` are the recipients and the added header fields after filtering.
+/// `added_fields` are the recipients and the added header fields after filtering. The reports
+/// start under `hold`, if given.
 pub(crate) async fn write(
     context: &DeliveryContext<'_>,
     entry: Option<Box<JournalEntry>>,
     rcpts: &[AcceptedRecipient],
     added_fields: &[u8],
+    hold: Option<&JobHold>,
 ) -> Result<Vec<EnqueueAckConfirmation>, SmtpReply> {
     let Some(mut entry) = entry else {
         return Ok(Vec::new());
     };
     entry.envelope.add_recipients(rcpts);
-    let written = Box::pin(entry.write(context, added_fields)).await;
+    let written = Box::pin(entry.write(context, added_fields, hold)).await;
     // The reply must not reveal the journal.
     written.map_err(|error| {
         mailrook_trace::note("journal", format_args!("cannot queue a report: {error}"));
@@ -203,8 +207,14 @@ async fn enqueue(
     writer: &ReportWriter<'_>,
     due: &DueReport,
     transmission: Transmission,
+    hold: Option<&JobHold>,
 ) -> Result<Vec<EnqueueAckConfirmation>, StoreError> {
-    let mail = writer.report(due).await?;
+    let mut mail = writer.report(due).await?;
+    if let Some(hold) = hold {
+        for job in &mut mail.jobs {
+            (job.due, job.hold) = (Some(NewDeliveryJob::ON_HOLD), Some(hold.clone()));
+        }
+    }
     let queued = outgoing.enqueue(vec![mail], transmission).await?;
     note_queued(due, queued.has_new_message);
     Ok(queued.confirmations)

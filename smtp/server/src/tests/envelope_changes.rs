@@ -20,9 +20,9 @@ const ONE: &str = "user1@example.test";
 const TWO: &str = "user2@example.test";
 
 /// Filter controlled by the lines of a message: `+a@b.test` adds a recipient, `-a@b.test` removes one, `=a@b.test` sets
-/// the sender, and `junk` marks junk.
+/// the sender, `junk` marks junk, and `virus` quarantines.
 #[derive(Clone)]
-struct Sorter;
+pub(super) struct Sorter;
 
 impl SmtpFilter for Sorter {
     fn open_session(
@@ -53,6 +53,7 @@ impl FilterSession for Sorter {
                 Some(("=", sender)) => {
                     instructions.reverse_path = Some(ReversePath::Address(address(sender)));
                 }
+                _ if line == "virus" => instructions.quarantine = Some("scanner (Eicar)".into()),
                 _ if line == "junk" => {
                     let named = message.recipients.iter();
                     instructions.junk_accounts =

@@ -41,7 +41,7 @@ fn domain(name: &str) -> PolicySubject {
     PolicySubject::Domain(Domain::parse(name).unwrap())
 }
 
-async fn add_journal(rig: &Rig, scope: PolicySubject, to: &str) {
+pub(super) async fn add_journal(rig: &Rig, scope: PolicySubject, to: &str) {
     let destination = match to.ends_with("@archive.test") {
         true => JournalDestination::Remote(address(to)),
         false => JournalDestination::Account(account(rig, to).await),

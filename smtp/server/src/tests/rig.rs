@@ -143,6 +143,17 @@ impl Rig {
         Rig::build(|_| {}, parts).await
     }
 
+    /// Server with a filter, outgoing mail and a trace.
+    pub(crate) async fn traced_with_filter(filter: Arc<dyn SmtpFilter>) -> Rig {
+        let parts = Parts {
+            filter: Some(filter),
+            outgoing: Some(Box::new(|_| {})),
+            is_traced: true,
+            ..Parts::default()
+        };
+        Rig::build(|_| {}, parts).await
+    }
+
     /// Ends the tracing, and returns the steps of the messages that a term finds.
     pub(crate) async fn steps(&mut self, term: &str) -> Vec<String> {
         if let Some(recorder) = self.recorder.take() {

@@ -10,12 +10,13 @@ use mailrook_store_api::{
     policies,
     shard::{DeliveryJobAction, HoldOwner, HoldReason},
 };
-use mailrook_types::{Address, Domain, ShardId, Timestamp};
+use mailrook_types::{Address, Domain, Feature, ShardId, Timestamp};
 
 use super::{
     custody::{account, targets},
     direct_submission::submission,
-    rig::{Client, Rig},
+    quarantine::limit_quarantine,
+    rig::{Client, Rig, identified},
     sieve::script,
     submission::user,
 };
@@ -226,7 +227,7 @@ async fn copy_that_a_domain_and_the_site_hold_belongs_to_the_site() {
 #[tokio::test]
 async fn rule_holds_mail_without_a_reason_below_level_14() {
     let rig = Rig::open().await;
-    rig.twin.set_level(13);
+    rig.twin.set_level(Feature::Custody.level() - 1);
     add(&rig, None, Action::Hold, subject()).await;
     let mut mx = client(&rig, SmtpServiceKind::Mx).await;
     offer(&mut mx, "a@client.test", &[USER1], "250").await;
@@ -438,5 +439,20 @@ async fn recipient_and_domain_rules_apply_in_an_alias_domain() {
         add_in(&rig, scope, Action::Reject, conditions).await;
         let mut remote = client(&rig, SmtpServiceKind::Mx).await;
         rcpt(&mut remote, "a@remote.test", "away@old.test", "550 5.7.1").await;
+    }
+}
+
+#[tokio::test]
+async fn full_quarantine_delays_no_copy_that_is_not_held() {
+    let rig = Rig::open().await;
+    add(&rig, Some(USER2), Action::Hold, sender("@client.test")).await;
+    let mut mx = client(&rig, SmtpServiceKind::Mx).await;
+    mx.message(USER2, "first", "250").await;
+    let text = identified("second");
+    for (bytes_max, reply, held) in [(1, "452", 1), (1, "452", 1), (1 << 30, "250", 2)] {
+        limit_quarantine(&rig, bytes_max).await;
+        mx.message(BOTH, &text, reply).await;
+        assert_eq!((rig.count(USER1).await, rig.count(USER2).await), (1, 0));
+        assert_eq!(rig.jobs().await, held);
     }
 }

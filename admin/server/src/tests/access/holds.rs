@@ -10,7 +10,7 @@ use mailrook_store_api::{
         TransportRequirements,
     },
 };
-use mailrook_types::{Address, Domain, ReversePath, Timestamp};
+use mailrook_types::{Address, Domain, Feature, ReversePath, Timestamp};
 
 use super::*;
 
@@ -336,7 +336,7 @@ async fn domain_role_ends_only_its_own_account_holds() {
 #[tokio::test(start_paused = true)]
 async fn holds_below_level_14_stay_the_sites() {
     let caller = Caller::new(&own(Role::Domain)).await;
-    caller.site.set_level(13);
+    caller.site.set_level(Feature::Custody.level() - 1);
     let mail = caller.site.receive("user@own.test", None).await;
     let user = json!({"address": "user@own.test"});
     caller.get("queue-change", mail.change("hold")).await;
@@ -464,4 +464,15 @@ impl Caller {
         let entries = &audit["trace_reply"]["audit"]["entries"];
         [messages, entries].map(|rows| rows.as_array().unwrap().len())
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn quarantine_keeps_its_reason_when_the_site_takes_it_over() {
+    let site = Box::pin(Site::new()).await;
+    let rule = hold(HoldReason::Rule, Some("own.test"));
+    let mail = site.receive("user@own.test", Some(rule)).await;
+    site.run("queue-change", mail.change("hold")).await;
+    let shown = site.job(&mail).await["hold"].take();
+    assert_eq!([&shown["reason"], &shown["detail"]], ["rule", "the detail"]);
+    assert_eq!(shown["domain"], Value::Null);
 }

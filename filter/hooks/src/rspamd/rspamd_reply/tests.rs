@@ -52,17 +52,31 @@ fn actions_are_carried_out() {
             false,
         ),
         (
-            r#"{"action": "reject", "milter": {"reject": "quarantine"}}"#,
-            plain,
-            true,
-        ),
-        (
             r#"{"action": "reject", "milter": {"no_action": true}}"#,
             plain,
             false,
         ),
     ] {
         assert_eq!(treated(answer), (treatment.to_owned(), junk), "{answer}");
+    }
+}
+
+#[test]
+fn quarantine_has_a_reason_and_is_not_junk() {
+    for (answer, reason) in [
+        (
+            r#"{"action": "reject", "milter": {"reject": "quarantine"}}"#,
+            "reject, 0.0 of 0.0",
+        ),
+        (
+            r#"{"action": "quarantine", "messages": {"smtp_message": "virus"}}"#,
+            "virus",
+        ),
+    ] {
+        let Ok(HookVerdict::Pass { changed, junk, .. }) = parse_reply(answer.as_bytes()) else {
+            panic!("{answer}");
+        };
+        assert_eq!((changed.quarantine.as_deref(), junk), (Some(reason), false));
     }
 }
 

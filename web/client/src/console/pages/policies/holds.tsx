@@ -1,7 +1,9 @@
 /** Placing and ending a hold on an account's outbound mail. Both are safe to repeat after an interruption. */
+import type { QueueFilter } from "../../api-types.ts";
 import { type Action, call, option, plan, plural } from "../../kit/index.ts";
 import { Outcome, unreachedText } from "../parts/notices.tsx";
-import { changeJobs, type JobSelection, selectJobs } from "../queue/changes.tsx";
+import { changeJobs, selectJobs } from "../queue/changes.tsx";
+import { otherHoldsText, outlastsAccountHold } from "../queue/other-holds.ts";
 
 export function holdAccount(address: string): Action {
   return {
@@ -34,22 +36,23 @@ export function releaseAccount(address: string): Action {
         effect: `Ends any hold on ${address}, and ${deletes ? "permanently deletes its held mail without a bounce. Mail that it forwarded stays held" : "delivers its held mail"}.`,
         command: ["queue", "release", option("--account", address), "--ongoing", deletes && "--delete"],
         dryRun: async () => {
-          const { jobs, unreached } = await selectHeld(address, deletes ? false : undefined);
+          const { jobs, unreached, others } = await selectHeld(address, deletes ? false : undefined);
           return (
             <Outcome
               text={`At present, ${plural(jobs.length, "job")} would be ${deletes ? "deleted" : "delivered"}.`}
-              warnings={[unreachedText(unreached)]}
+              warnings={[unreachedText(unreached), otherHoldsText(others)]}
             />
           );
         },
         run: async () => {
           const deleted = deletes ? await deleteHeld(address) : undefined;
           await call("sending/release", { address });
-          const released = await changeJobs(
-            await selectJobs({ user: address, redirected: deleted?.kept ? false : undefined }),
-            "release",
-          );
-          return { text: (deleted ?? released).text, warnings: [...(deleted?.warnings ?? []), ...released.warnings] };
+          const rest = await selectOwn({ user: address, redirected: deleted?.kept ? false : undefined });
+          const released = await changeJobs(rest, "release");
+          return {
+            text: (deleted ?? released).text,
+            warnings: [...(deleted?.warnings ?? []), ...released.warnings, otherHoldsText(rest.others)],
+          };
         },
         result: ({ text, warnings }) => <Outcome text={`The account can send. ${text}`} warnings={warnings} />,
       });
@@ -57,10 +60,16 @@ export function releaseAccount(address: string): Action {
   };
 }
 
-async function selectHeld(user: string, redirected?: boolean): Promise<JobSelection> {
+/** Reads the matching jobs, and sets aside those that are held for another reason. */
+async function selectOwn(...filters: QueueFilter[]) {
+  const { jobs, unreached } = await selectJobs(...filters);
+  return { jobs: jobs.filter((job) => !outlastsAccountHold(job)), unreached, others: jobs.filter(outlastsAccountHold) };
+}
+
+async function selectHeld(user: string, redirected?: boolean) {
   const { hold } = (await call("sending/hold-show", { address: user })).sending_reply;
   // Under a hold, outbound jobs that are not marked yet count as held too.
-  return selectJobs({ user, redirected, state: "held" }, ...(hold ? [{ user, redirected, outbound: true }] : []));
+  return selectOwn({ user, redirected, state: "held" }, ...(hold ? [{ user, redirected, outbound: true }] : []));
 }
 
 async function deleteHeld(user: string) {

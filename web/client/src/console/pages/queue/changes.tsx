@@ -6,6 +6,7 @@ import { Outcome, unreachedText } from "../parts/notices.tsx";
 import { hasRole } from "../parts/scope.ts";
 import { QUEUE_FILTERS, queueFilter, queueOptions } from "./filter.ts";
 import { mayReview } from "./jobs.ts";
+import { otherHoldsText, staysQuarantined } from "./other-holds.ts";
 
 /** Most jobs that `queue-change` accepts at once. */
 const JOBS_PER_REQUEST = 1000;
@@ -147,7 +148,9 @@ export function queueAction(verb: QueueAction, target: Chosen, after?: () => voi
         dryRun:
           filter &&
           (async () => {
-            const { jobs, unreached } = await selectJobs(filter);
+            const { jobs: matching, unreached } = await selectJobs(filter);
+            const stays = (job: QueuedJobInfo) => verb === "release" && staysQuarantined(job, filter);
+            const jobs = matching.filter((job) => !stays(job));
             // Journal reports look like unwanted bounces, and nobody would learn of their loss.
             const sparesReports = verb === "delete" && !/.@/.test(filter.to ?? "");
             selection = { jobs: jobs.filter((job) => !(sparesReports && isJournalReport(job))), unreached };
@@ -158,6 +161,7 @@ export function queueAction(verb: QueueAction, target: Chosen, after?: () => voi
                 warnings={[
                   unreachedText(unreached),
                   otherRecipientsText(selection.jobs, filter.to),
+                  otherHoldsText(matching.filter(stays)),
                   spared > 0 &&
                     `Left out ${plural(spared, "journal report")}. To delete reports, filter by their recipient's address.`,
                 ]}

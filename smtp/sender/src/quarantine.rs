@@ -1,0 +1,99 @@
+//! Size limit of the quarantine: the mail that access rules and hooks hold.
+//!
+//! That mail was acknowledged, so none is deleted to make room. Instead, one node measures it and
+//! publishes whether it is over the limit, and the SMTP servers defer what they would add to it.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use mailrook_store_api::{
+    AccountDirectory, MailQueue, StoreError,
+    shard::{HoldReason, limits::JOBS_LISTED_MAX},
+    shared_state::{Codec, Setting},
+};
+use mailrook_types::ShardId;
+
+use crate::UNDELIVERABLE_JOB_OVERHEAD as JOB_OVERHEAD;
+
+/// Interval between measurements. Mail that arrives within it can exceed the limit.
+pub const QUARANTINE_TICK: Duration = Duration::from_secs(10);
+
+/// Limit in bytes that the quarantine exceeds. Set only while it is full.
+const EXCEEDED_LIMIT: Setting<'static, u64> = Setting::new("quarantine-full", Codec::VERSIONED);
+
+/// True if the last measurement found the quarantine over its limit.
+///
+/// # Errors
+/// The directory cannot be reached.
+pub async fn is_quarantine_full(directory: &dyn AccountDirectory) -> Result<bool, StoreError> {
+    Ok(EXCEEDED_LIMIT.get(directory).await?.is_some())
+}
+
+/// Compares the cluster's quarantine with `bytes_max`, and publishes the result.
+///
+/// # Errors
+/// Part of the cluster was unreachable. The other shards can then show that the quarantine is full,
+/// but not that it has room.
+pub async fn measure_quarantine(
+    queue: &dyn MailQueue,
+    directory: &dyn AccountDirectory,
+    bytes_max: u64,
+) -> Result<(), StoreError> {
+    let shards = queue.shards().await?;
+    let summaries = join_all(shards.iter().map(|shard| queue.summary(*shard))).await;
+    let (mut upper_bound, mut occupied, mut result) = (0, Vec::new(), Ok(()));
+    for (shard, summary) in shards.into_iter().zip(summaries) {
+        match summary {
+            Ok(summary) if summary.held == 0 => {}
+            Ok(summary) => {
+                upper_bound += summary.bytes + summary.held * JOB_OVERHEAD;
+                occupied.push(shard);
+            }
+            Err(error) => result = Err(error),
+        }
+    }
+    let mut used = 0;
+    // Shards do not count holds by reason, but their totals usually make a scan unnecessary.
+    if upper_bound > bytes_max {
+        let scans = occupied
+            .iter()
+            .map(|shard| quarantined_bytes(queue, *shard, bytes_max));
+        for scanned in join_all(scans).await {
+            match scanned {
+                Ok(bytes) => used += bytes,
+                Err(error) => result = Err(error),
+            }
+        }
+    }
+    let exceeded = (used > bytes_max).then_some(bytes_max);
+    if exceeded.is_some() || result.is_ok() {
+        let replace = |_| Ok::<_, StoreError>(exceeded);
+        EXCEEDED_LIMIT.update(directory, replace).await?;
+    }
+    result
+}
+
+/// Sums up a shard's quarantined mail, until the sum exceeds `bytes_max`.
+async fn quarantined_bytes(
+    queue: &dyn MailQueue,
+    shard: ShardId,
+    bytes_max: u64,
+) -> Result<u64, StoreError> {
+    let (mut bytes, mut after, mut last_message) = (0, None, None);
+    loop {
+        let (jobs, next) = queue.list_jobs(shard, after, None, JOBS_LISTED_MAX).await?;
+        for job in jobs {
+            if job.hold.is_some_and(|hold| hold.reason == HoldReason::Rule) {
+                bytes += JOB_OVERHEAD;
+                // The jobs of a message are adjacent, and share its body.
+                if last_message.replace(job.id.message) != Some(job.id.message) {
+                    bytes += u64::from(job.size);
+                }
+            }
+        }
+        if next.is_none() || bytes > bytes_max {
+            return Ok(bytes);
+        }
+        after = next;
+    }
+}

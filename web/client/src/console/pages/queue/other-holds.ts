@@ -1,0 +1,22 @@
+/** Holds that a bulk release leaves in place, as `mailrook queue release` does. */
+import type { QueuedJobInfo, QueueFilter } from "../../api-types.ts";
+
+type Job = Pick<QueuedJobInfo, "hold">;
+
+/** True if the job has a hold that an account's ongoing hold or lockout does not place. */
+export function outlastsAccountHold({ hold }: Job): boolean {
+  return !!hold && hold.reason !== "administrator" && hold.reason !== "sending-limit";
+}
+
+/** True if a release by this filter leaves the job in quarantine. Only its detail tells a hook's hold from a rule's. */
+export function staysQuarantined({ hold }: Job, filter: QueueFilter): boolean {
+  return !filter.reason && hold?.reason === "rule" && (!!filter.user || hold.detail.startsWith("hook "));
+}
+
+/** Describes the jobs that stay held, if any. */
+export function otherHoldsText(jobs: Job[]): string | undefined {
+  if (jobs.length === 0) return undefined;
+  const reasons = [...new Set(jobs.map(({ hold }) => hold?.reason))].join(", ");
+  const count = jobs.length === 1 ? "1 job stays" : `${jobs.length} jobs stay`;
+  return `${count} held for another reason (${reasons}). See the Held mail page.`;
+}

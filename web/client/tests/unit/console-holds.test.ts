@@ -1,0 +1,31 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { HoldReason } from "../../src/console/api-types.ts";
+import { otherHoldsText, outlastsAccountHold, staysQuarantined } from "../../src/console/pages/queue/other-holds.ts";
+
+const held = (reason: HoldReason, detail = "") => ({
+  hold: { reason, detail, domain: null, since: "", expires: null },
+});
+const jobs = [
+  held("rule", "hook clamav (Eicar)"),
+  held("rule"),
+  held("restore"),
+  held("administrator"),
+  held("sending-limit"),
+];
+
+test("an account's release leaves other holds, and names them", () => {
+  assert.match(otherHoldsText(jobs.filter(outlastsAccountHold)) ?? "", /^3 jobs stay held .*\(rule, restore\)/);
+});
+
+test("a release by filter leaves the quarantine unless it names the reason", () => {
+  for (const [filter, count] of [
+    [{ reason: "rule" }, 0],
+    [{}, 1],
+    [{ user: "a@x.test" }, 2],
+  ] as const)
+    assert.deepEqual(
+      jobs.filter((job) => staysQuarantined(job, filter)),
+      jobs.slice(0, count),
+    );
+});
