@@ -17,13 +17,15 @@ use mailrook_store_api::{
     meta::{
         AccountRecord, Credential, MetaCommand, NewAccount, SecondFactor, TotpKey, meta_command,
     },
+    prevent_acl_inheritance,
     shard::{
         AccountOperation, AccountOperationReply, AppendBatch, BodySource, CommandRefusal,
-        LEVEL_RESTORE, MailboxRef, NewMailbox, NewMessage, RestoredNumbers,
+        MailboxRef, NewMailbox, NewMessage, RestoredNumbers,
     },
 };
 use mailrook_types::{
-    AccountId, Address, MailboxName, ModSeq, SpecialUse, Timestamp, Uid, UidSet, UidValidity,
+    AccountId, Address, Feature, MailboxName, ModSeq, SpecialUse, Timestamp, Uid, UidSet,
+    UidValidity,
 };
 use tokio::task::{JoinError, spawn_blocking};
 
@@ -158,7 +160,7 @@ impl RequestHandler {
             } => {
                 let uid_next = Uid::new(uid_next).ok_or_else(|| zero("UIDNEXT"))?;
                 let mut name = mailbox_name(&mailbox)?;
-                if self.mailstore.has_feature_level(LEVEL_RESTORE).await? {
+                if self.mailstore.has_feature(Feature::RestoredUids).await? {
                     let end = AccountOperation::RestoreNumbers {
                         mailbox: MailboxRef::Name(name.clone()),
                         numbers: RestoredNumbers::End { uid_next },
@@ -361,9 +363,8 @@ impl RequestHandler {
     ) -> AdminResult {
         let mailbox = MailboxRef::Name(new.name.clone());
         loop {
-            let create = AccountOperation::CreateMailbox(new.clone());
-            match self.operate(account, create).await? {
-                Ok(_) | Err(CommandRefusal::MailboxExists) => break,
+            match self.create_unshared(account, &new).await? {
+                Ok(()) | Err(CommandRefusal::MailboxExists) => break,
                 // The special use has since been assigned to another mailbox.
                 Err(CommandRefusal::SpecialUseTaken) if new.special_use.is_some() => {
                     new.special_use = None;
@@ -371,7 +372,7 @@ impl RequestHandler {
                 Err(refusal) => return Err(refused(refusal)),
             }
         }
-        if self.mailstore.has_feature_level(LEVEL_RESTORE).await? {
+        if self.mailstore.has_feature(Feature::RestoredUids).await? {
             let begin = AccountOperation::RestoreNumbers {
                 mailbox: mailbox.clone(),
                 numbers,
@@ -385,6 +386,24 @@ impl RequestHandler {
             uid_validity: found,
             keeps_uids: found == uid_validity && status.uid_next == Uid::MIN,
         })
+    }
+
+    /// Creates a mailbox without an ACL. `MailboxExists` does not imply that it existed before.
+    async fn create_unshared(
+        &self,
+        account: AccountId,
+        new: &NewMailbox,
+    ) -> Result<Result<(), CommandRefusal>, StoreError> {
+        let (store, name) = (&*self.mailstore, &new.name);
+        let sequence = &mut store.open_operation_sequence().await?;
+        let prepared =
+            prevent_acl_inheritance(store, sequence, account, None, name, new.special_use);
+        if let Err(refusal) = prepared.await? {
+            return Ok(Err(refusal));
+        }
+        let create = AccountOperation::CreateMailbox(new.clone());
+        let created = store.execute_operation(sequence, account, create).await?;
+        Ok(created.map(drop))
     }
 
     /// Adds messages to a mailbox. `octets` is an encoded [`AppendBatch`].

@@ -5,9 +5,9 @@ use mailrook_store_api::{
     MailstoreCalls, RevokedDomainAccess, SHARING_OWNERS_MAX, ShareAudience, SharingOwners,
     delegation::{AccountShares, DelegatedAccess, address_of},
     meta::{AccountRecord, MetaCommand, PolicySubject},
-    shard::{AclGrantee, LEVEL_SHARING, MailboxRef, account_operation},
+    shard::{AclGrantee, MailboxRef, account_operation},
 };
-use mailrook_types::{AccountId, Address, MailboxId, MailboxName, Rights, RightsUpdate};
+use mailrook_types::{AccountId, Address, Feature, MailboxId, MailboxName, Rights, RightsUpdate};
 
 use super::{
     delegation::Party,
@@ -31,7 +31,7 @@ impl RequestHandler {
             Rights::parse(letters).map_err(|error| AdminError::Invalid(error.to_string()))?;
         let no_mailbox = || AdminError::Refused(format!("{owner} has no mailbox {mailbox}"));
         let name = MailboxName::parse(mailbox).map_err(|_| no_mailbox())?;
-        self.require_sharing().await?;
+        self.mailstore.require(Feature::Sharing).await??;
         let record = self.known_account(owner).await?;
         let party = match with {
             ShareGrantee::Anyone => None,
@@ -179,9 +179,14 @@ impl RequestHandler {
         owner: &Address,
         mailbox: Option<&str>,
     ) -> Result<Vec<MailboxShare>, AdminError> {
-        self.require_sharing().await?;
+        self.mailstore.require(Feature::Sharing).await??;
         let record = self.known_account(owner).await?;
-        let list = self.mailstore.mailboxes(record.id).await?;
+        let wanted = mailbox.map(MailboxName::parse).transpose().ok().flatten();
+        let prefix = wanted.as_ref().map_or("", MailboxName::as_str);
+        let list = self
+            .mailstore
+            .mailboxes_by_prefix(record.id, prefix)
+            .await?;
         let granted = AccountShares::read(&*self.directory, record.id).await?;
         let mut shares = Vec::new();
         for (grantee, rights) in &granted.whole {
@@ -193,7 +198,6 @@ impl RequestHandler {
             }));
         }
         let mut is_known = mailbox.is_none();
-        let wanted = mailbox.map(MailboxName::parse).transpose().ok().flatten();
         for info in list.unwrap_or_default().mailboxes {
             if mailbox.is_some() && wanted.as_ref() != Some(&info.name) {
                 continue;
@@ -233,17 +237,5 @@ impl RequestHandler {
                 )))
             }
         }
-    }
-
-    /// Fails unless the cluster's feature level supports ACLs.
-    async fn require_sharing(&self) -> Result<(), AdminError> {
-        if self.mailstore.has_feature_level(LEVEL_SHARING).await? {
-            return Ok(());
-        }
-        let text = format!(
-            "sharing mailboxes requires feature level {LEVEL_SHARING}: upgrade every node, then \
-             run `mailrook cluster upgrade`"
-        );
-        Err(AdminError::Refused(text))
     }
 }

@@ -28,6 +28,7 @@ use super::{
     repository::RepositorySource,
     routes::{Route, RouteOutcome, by_account, removed_aliases},
     selection::{Selection, SelectionArguments},
+    shares::PastShares,
     sieve::SieveTransfer,
 };
 
@@ -206,6 +207,7 @@ impl AccountRestore<'_> {
                 )));
             }
             let address = destination.unwrap_or(&record.address);
+            let shares = PastShares::load(self, record, address)?;
             let is_staged = destination.is_none() && !self.dry_run;
             let mut target = match is_staged {
                 true => LiveAccount::stage(self.directory, self.live, record, self.context)?,
@@ -229,6 +231,7 @@ impl AccountRestore<'_> {
                 creates: destination.is_none(),
                 first_deletion: state.replay.deletions.first,
                 notes: Vec::new(),
+                share_notes: Vec::new(),
                 losses: state.replay.problems.clone(),
             };
             if *address != record.address {
@@ -242,6 +245,7 @@ impl AccountRestore<'_> {
             let transfer = MailTransfer {
                 restore: self,
                 state,
+                shares,
                 target: &mut target,
                 is_staged,
                 progress: &progress,

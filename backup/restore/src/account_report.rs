@@ -15,7 +15,8 @@ pub(super) struct MailboxResult {
     pub(super) had: usize,
     pub(super) moved: usize,
     pub(super) missing: usize,
-    /// Number of missing messages that cannot be restored because their body is damaged.
+    /// Number of missing messages that cannot be restored because their body is damaged, or
+    /// because the mailbox has additional readers.
     pub(super) lost: usize,
     /// Number of restored messages that were assigned a new UID.
     #[serde(rename = "new_uids")]
@@ -36,6 +37,8 @@ pub(super) struct AccountReport {
     pub(super) first_deletion: Option<Timestamp>,
     /// Notes about addresses, aliases, contacts and Sieve, one sentence each.
     pub(super) notes: Vec<String>,
+    /// Notes about shares, which the admin console shows too.
+    pub(super) share_notes: Vec<String>,
     pub(super) losses: Vec<String>,
 }
 
@@ -52,17 +55,18 @@ impl AccountReport {
     /// Prints the account's report. Includes the command's `losses` if only one account was
     /// restored.
     pub(super) fn print(&self, source: &RepositorySource, losses: &Losses, context: &Context) {
+        let notes = Vec::from_iter(self.notes.iter().chain(&self.share_notes));
         let reply = json!({
             "user": self.address,
             "dry_run": self.dry_run,
             "moment": source.target_time().rfc3339(),
             "missing": self.missing(),
             "mailboxes": self.mailboxes,
-            "notes": self.notes,
+            "notes": notes,
             "not_restored": losses,
         });
         context.output.print(&reply, || {
-            let notes: String = self.notes.iter().map(|note| format!("{note}\n")).collect();
+            let notes: String = notes.iter().map(|note| format!("{note}\n")).collect();
             format!(
                 "Compared with the account as it was {}:\n{}\n{}\n{notes}{}",
                 source.target_time_text(),

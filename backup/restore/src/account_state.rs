@@ -21,9 +21,10 @@ use mailrook_store_api::{
         meta_query,
     },
     shard::{
-        BodyChunk, BodySource, ContactsPage, ContactsQuery, MailboxInfo, MailboxList,
-        MessageDetail, MessageIndexEntry, NewMessage, NewMessageBody, ScriptSelection, ShardAnswer,
-        ShardQuery, ShardQueryCall, SieveSnapshot, StoredUidl, adoption_query, shard_query,
+        AclEntry, BodyChunk, BodySource, ContactsPage, ContactsQuery, MailboxInfo, MailboxList,
+        MailboxRef, MessageDetail, MessageIndexEntry, NewMessage, NewMessageBody, ScriptSelection,
+        ShardAnswer, ShardQuery, ShardQueryCall, SieveSnapshot, StoredUidl, adoption_query,
+        shard_query,
     },
 };
 use mailrook_types::{
@@ -217,6 +218,8 @@ impl<'a> DirectoryState<'a> {
 pub(super) struct PastMailbox {
     pub(super) info: MailboxInfo,
     pub(super) subscribed: bool,
+    /// Rights that other users had to all of `messages`.
+    pub(super) acl: Vec<AclEntry>,
     /// Messages in ascending UID order.
     pub(super) messages: Vec<PastMessage>,
 }
@@ -503,11 +506,20 @@ impl<'a> AccountState<'a> {
         let read = |info: MailboxInfo| {
             Ok(PastMailbox {
                 subscribed: list.subscriptions.contains(&info.name),
+                acl: self.acl(info.status.id)?,
                 messages: self.messages(&info)?,
                 info,
             })
         };
         list.mailboxes.into_iter().map(read).collect()
+    }
+
+    /// ACL of a mailbox.
+    pub(super) fn acl(&self, mailbox: MailboxId) -> Result<Vec<AclEntry>, CliError> {
+        self.read_mailbox(shard_query::access_list(
+            self.account,
+            MailboxRef::Id(mailbox),
+        ))
     }
 
     /// UIDs in a mailbox.

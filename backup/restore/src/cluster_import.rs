@@ -33,20 +33,21 @@ use mailrook_store_api::{
     },
     shard::{
         AccountMoveStage, DeliveryJobId, DeliveryJobInfo, HoldOwner, HoldReason, JobHold,
-        LEVEL_CUSTODY, QueueCommand, ShardCommand, ShardQueryCall, SharedTableId, StripCustody,
+        QueueCommand, ShardCommand, ShardQueryCall, SharedTableId, StripCustody,
         limits::JOBS_LISTED_MAX, queue_query, shard_query,
     },
 };
-use mailrook_types::{ShardId, Timestamp};
+use mailrook_types::{Feature, ShardId, Timestamp};
 
 use super::{
     account_state::DirectoryState,
     log_replay::{LogGap, visit_additions, visit_until_gap},
     losses::Losses,
     lost_bodies::{LostChunks, PLACEHOLDER},
-    offline_commands::{damaged, read_queue, read_shard},
+    offline_commands::{OfflineOperations, damaged, read_queue, read_shard},
     shard_rebuild::rebuild_shard,
     source::{GroupSource, ReadError, newest_readable},
+    stale_shares::revoke_shares,
 };
 
 /// Range of all keys.
@@ -143,9 +144,21 @@ pub(super) fn import_cluster(
         }
         progress(&format!("shard {shard}: holding outgoing mail"));
         seal_shard(group, has_reasons, |view, time_ms| {
+            let operations = &mut OfflineOperations::new(time_ms);
             damage
                 .chunks
-                .remove_messages(view, time_ms, &accounts, &mut losses)
+                .remove_messages(view, time_ms, operations, &accounts, &mut losses)?;
+            for record in accounts.iter().filter(|_| damage.gap.is_some()) {
+                let revoked = meta.read(|directory| {
+                    let directory = DirectoryState::of_view(directory);
+                    revoke_shares(view, time_ms, operations, &directory, record, &mut losses)
+                });
+                if let Err(error) = revoked.map_err(write_error)? {
+                    let loss = format!("revoked shares may have returned: {error}");
+                    losses.add(&record.address, loss);
+                }
+            }
+            Ok(())
         })?;
     }
     seal_directory(meta)?;
@@ -545,7 +558,7 @@ impl ShardsReached<'_> {
     }
 }
 
-fn read_directory<T>(meta: &GroupImport, call: MetaQueryCall<T>) -> Result<T, KvError> {
+pub(super) fn read_directory<T>(meta: &GroupImport, call: MetaQueryCall<T>) -> Result<T, KvError> {
     let answer = meta.read(|view| answer_query(view, 0, &call.request))??;
     call.decoder.decode(answer).map_err(damaged)
 }
@@ -613,7 +626,7 @@ pub(super) fn records_hold_reasons(import: &DataDirImport) -> Result<bool, CliEr
         return Ok(false);
     };
     let settings = read_directory(meta, meta_query::cluster_settings()).map_err(refused)?;
-    Ok(settings.feature_level >= LEVEL_CUSTODY)
+    Ok(settings.feature_level >= Feature::Custody.level())
 }
 
 /// Returns up to `limit` jobs that the restore holds, and their total number. Where holds record no

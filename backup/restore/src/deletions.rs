@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use mailrook_admin_cli::CliError;
 use mailrook_kv::{KvWriteBatch, ReadView, WriteOverlay};
 use mailrook_store_api::shard::{
-    AccountCommand, AccountOperation, AdoptionChange, AdoptionOperation, MailboxInfo,
+    AccountCommand, AccountOperation, AclEntry, AdoptionChange, AdoptionOperation, MailboxInfo,
+    effective_rights,
 };
 use mailrook_types::{MailboxId, MessageId, SpecialUse, Timestamp};
 
@@ -25,6 +26,9 @@ pub(super) struct Deletions {
     messages: HashMap<MessageId, (MailboxId, PastMessage)>,
     /// State of each mailbox in `messages` when a message was last removed from it.
     mailboxes: HashMap<MailboxId, MailboxInfo>,
+    /// Rights that each mailbox granted at every removal. Its owner may have deleted messages in
+    /// order to share it.
+    acls: HashMap<MailboxId, Vec<AclEntry>>,
     /// Time at which the first message was removed.
     pub(super) first: Option<Timestamp>,
 }
@@ -77,6 +81,9 @@ impl Deletions {
                 Some(_) => before.uids(id)?.difference(&after.uids(id)?),
                 None => before.uids(id)?,
             };
+            if !gone.is_empty() {
+                self.narrow_acl(id, &before.acl(id)?);
+            }
             for message in before.messages_in(&info, gone)? {
                 self.first.get_or_insert(time);
                 if !is_trash(&info) || !self.messages.contains_key(&message.entry.message) {
@@ -86,6 +93,15 @@ impl Deletions {
             self.mailboxes.insert(id, info);
         }
         Ok(())
+    }
+
+    fn narrow_acl(&mut self, mailbox: MailboxId, acl: &[AclEntry]) {
+        let common = self.acls.entry(mailbox).or_insert_with(|| acl.to_vec());
+        common.retain_mut(|entry| {
+            let rights = effective_rights(acl, &[entry.grantee]);
+            entry.rights = entry.rights.intersection(rights);
+            !entry.rights.is_empty()
+        });
     }
 
     /// Returns the messages present at the `end` of the replay that only happen to be identical to
@@ -140,6 +156,7 @@ impl Deletions {
                 .or(self.mailboxes.get(&id));
             contents.extend(info.map(|info| PastMailbox {
                 info: info.clone(),
+                acl: self.acls.get(&id).cloned().unwrap_or_default(),
                 subscribed: present.is_none_or(|mailbox| mailbox.subscribed),
                 messages,
             }));

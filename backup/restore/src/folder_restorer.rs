@@ -60,17 +60,18 @@ impl FolderRestorer {
         DirectoryState::salvage(&source, |directory| {
             let mut losses = Losses::default();
             directory.report(&mut losses)?;
+            let context = &Context::for_socket(self.config.admin.socket.clone());
             let restore = AccountRestore {
                 source: &source,
                 directory,
-                live: &LiveDirectory::of_account(task.account.clone()),
+                live: &LiveDirectory::load(context)?,
                 selection: &Selection {
                     folder: task.folder.as_ref().map(ToString::to_string),
                     ..Selection::default()
                 },
                 into_folder: task.into_folder.as_ref(),
                 dry_run: task.dry_run,
-                context: &Context::for_socket(self.config.admin.socket.clone()),
+                context,
                 monitor: Some(monitor),
             };
             let record = find_record(&restore, task)?;
@@ -78,6 +79,7 @@ impl FolderRestorer {
             let losses = losses.into_map().into_values().flatten();
             let mut warnings = source.damage_warnings();
             warnings.extend(source.shortfall());
+            warnings.extend(report.share_notes);
             Ok(FolderRestoreReport {
                 folders: report.mailboxes.into_iter().map(folder).collect(),
                 warnings,

@@ -41,8 +41,10 @@ mod routes;
 mod selection;
 mod shard_rebuild;
 mod shard_view;
+mod shares;
 mod sieve;
 mod source;
+mod stale_shares;
 #[cfg(test)]
 mod tests;
 mod trial_restore;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::{
-    AdminCall, AdminRequest, MailboxInfo, Pages, PasswordScope, QUOTA_UNLIMITED, RestoreStep,
-    RestoredPassword, RestoredSecondFactor, Secret, restore_calls,
+    AdminCall, AdminRequest, MailboxInfo, MailboxShare, Pages, PasswordScope, QUOTA_UNLIMITED,
+    RestoreStep, RestoredPassword, RestoredSecondFactor, Secret, restore_calls,
 };
 use mailrook_admin_cli::{CliError, Context};
 use mailrook_admin_server::RestoreMonitor;
@@ -150,6 +150,16 @@ impl<'c> LiveAccount<'c> {
     pub(super) fn step(&self, step: RestoreStep) -> Result<(), CliError> {
         self.call(AdminRequest::restore(self.address.clone(), step))
             .map(drop)
+    }
+
+    /// Returns the shares of an existing mailbox, and those of the whole account.
+    pub(super) fn shares(
+        &self,
+        mailbox: &str,
+    ) -> Result<(Vec<MailboxShare>, Vec<MailboxShare>), CliError> {
+        let call = AdminRequest::mailbox_shares(self.address.clone(), Some(mailbox.to_owned()));
+        let shares = self.call(call)?.into_iter();
+        Ok(shares.partition(|share| share.mailbox == mailbox))
     }
 
     fn list_mailboxes(&mut self) -> Result<Vec<MailboxInfo>, CliError> {

@@ -45,13 +45,6 @@ impl LiveDirectory {
         Ok(live)
     }
 
-    /// Creates a directory with only the given account, which suffices to restore its mail.
-    pub(super) fn of_account(info: AccountInfo) -> LiveDirectory {
-        let mut live = LiveDirectory::default();
-        live.add_account(info);
-        live
-    }
-
     fn add_account(&mut self, info: AccountInfo) {
         self.addresses
             .insert(info.id.clone(), info.user.to_lowercase());

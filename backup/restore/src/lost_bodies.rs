@@ -40,6 +40,7 @@ impl LostChunks {
         &self,
         view: &mut StateView<'_>,
         time_ms: i64,
+        operations: &mut OfflineOperations,
         accounts: &[&AccountRecord],
         losses: &mut Losses,
     ) -> Result<(), CliError> {
@@ -56,7 +57,6 @@ impl LostChunks {
                 losses.add("queue", format!("a damaged message stays: {refusal}"));
             }
         }
-        let mut operations = OfflineOperations::new(time_ms);
         for record in accounts {
             match self.account_removals(&*view, record, losses) {
                 Ok(removals) => {

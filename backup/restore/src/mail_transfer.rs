@@ -3,7 +3,7 @@
 use std::{ops::ControlFlow, sync::mpsc, thread};
 
 use mailrook_admin_api::{RestoreStep, RestoredUidl, restore_calls};
-use mailrook_admin_cli::CliError;
+use mailrook_admin_cli::{CliError, counted};
 use mailrook_store_api::{
     default_mailboxes,
     shard::{MailboxInfo, StoredUidl},
@@ -18,12 +18,14 @@ use super::{
     comparison::{MessageMark, Presence, PresentMessages},
     live_account::{LiveAccount, UNFINISHED},
     progress::Progress,
+    shares::PastShares,
 };
 
 /// Transfer of one account's missing messages from the backup to the server.
 pub(super) struct MailTransfer<'a, 'c> {
     pub(super) restore: &'a AccountRestore<'a>,
     pub(super) state: &'a AccountState<'a>,
+    pub(super) shares: PastShares<'a>,
     pub(super) target: &'a mut LiveAccount<'c>,
     /// True if the account is newly created and not yet in use.
     pub(super) is_staged: bool,
@@ -51,7 +53,33 @@ impl MailTransfer<'_, '_> {
                 self.restore_mailbox(mailbox, &presence)?;
             }
         }
+        self.note_account_shares()
+    }
+
+    /// Names the new grantees of the whole account, from whom no mailbox can be hidden.
+    fn note_account_shares(&mut self) -> Result<(), CliError> {
+        let inbox = MailboxName::inbox();
+        if self.report.restored() == 0 || !self.target.mailboxes.contains(inbox.as_str()) {
+            return Ok(());
+        }
+        let (_, whole) = self.target.shares(inbox.as_str())?;
+        for reader in self.shares.added_readers(&[], &whole)? {
+            self.report.share_notes.push(format!(
+                "The whole account is shared with {reader}, restored mail included."
+            ));
+        }
         Ok(())
+    }
+
+    /// Notes the shares that the mailbox `name` lacks, and returns its additional readers.
+    fn compare_shares(&mut self, past: &PastMailbox, name: &str) -> Result<Vec<String>, CliError> {
+        let live = match self.target.mailboxes.contains(name) {
+            true => self.target.shares(name)?.0,
+            false => Vec::new(),
+        };
+        let notes = self.shares.missing(name, &past.acl, &live)?;
+        self.report.share_notes.extend(notes);
+        self.shares.added_readers(&past.acl, &live)
     }
 
     /// Looks up each backed-up message in the live account.
@@ -119,7 +147,21 @@ impl MailTransfer<'_, '_> {
         let is_gone = !self.target.mailboxes.contains(&result.name);
         // A search restores only messages, not empty mailboxes.
         let is_search = !selection.words.is_empty() || selection.deleted_since.is_some();
-        if !missing.is_empty() || is_gone && !is_search {
+        // Shares are also listed for a complete mailbox, which an interrupted run may have created.
+        let readers = match !missing.is_empty() || !is_search && !mailbox.acl.is_empty() {
+            true => self.compare_shares(mailbox, &result.name)?,
+            false => Vec::new(),
+        };
+        if !missing.is_empty() && !readers.is_empty() {
+            result.lost = missing.len();
+            self.report.losses.push(format!(
+                "{} for {}, which is now shared with {}, who could not read that mail: restore it \
+                 into a new folder with `restore account --into-mailbox`",
+                counted(missing.len() as u64, "message", "messages"),
+                result.name,
+                readers.join(", ")
+            ));
+        } else if !missing.is_empty() || is_gone && !is_search {
             self.report.creates |= is_gone;
             if !self.restore.dry_run {
                 self.hand_over(mailbox, is_gone, &missing, &mut result)?;
@@ -166,6 +208,16 @@ impl MailTransfer<'_, '_> {
         } else {
             false
         };
+        // Up to version 0.3.0, the server lets the mailbox inherit its parent's ACL.
+        if is_gone && !self.is_staged && !self.target.shares(&unfinished)?.0.is_empty() {
+            self.target.step(RestoreStep::Discard {
+                mailbox: unfinished,
+            })?;
+            return Err(CliError::Refused(format!(
+                "{name} would inherit the shares of its parent: run the restore again, on an \
+                 upgraded node"
+            )));
+        }
         let (renumbered, lost) = self.send(info, &unfinished, missing)?;
         result.lost = lost.len();
         result.renumbered = match keeps_uids {

@@ -3,6 +3,7 @@
 mod damage;
 mod deletions;
 mod encodings;
+mod feature_level;
 mod holds;
 mod timelines;
 
@@ -30,14 +31,14 @@ use mailrook_store_api::{
     },
     shard::{
         AccountAdminOperation, AccountCommand, AccountMoveCommand, AccountMoveStep,
-        AccountOperation, BodyChunk, BodySource, DeliverCommand, DeliverCommandRecipient,
-        MailboxRef, MoveFencingToken, QuotaLimit, ShardAnswer, ShardCommand, ShardQuery,
-        ShardReply,
+        AccountOperation, AclGrantee, BodyChunk, BodySource, DeliverCommand,
+        DeliverCommandRecipient, MailboxRef, MoveFencingToken, QuotaLimit, ShardAnswer,
+        ShardCommand, ShardQuery, ShardReply,
     },
 };
 use mailrook_types::{
-    AccountId, Address, Domain, Flags, MailboxId, MailboxName, OperationId, ShardId, StoreClientId,
-    Timestamp, Uid, UidSet,
+    AccountId, Address, Domain, Feature, Flags, MailboxId, MailboxName, OperationId, Rights,
+    RightsUpdate, ShardId, StoreClientId, Timestamp, Uid, UidSet,
 };
 
 use super::{
@@ -109,7 +110,9 @@ impl TestCluster {
             operations: 0,
             until_ms: i64::MAX,
         };
-        cluster.meta(MetaCommand::RaiseFeatureLevel { to: 11 });
+        cluster.meta(MetaCommand::RaiseFeatureLevel {
+            to: Feature::RestoredUids.level(),
+        });
         cluster.meta(MetaCommand::SetShards(vec![ONE, TWO]));
         let domain = Domain::parse("example.test").unwrap();
         cluster.meta(MetaCommand::AddDomain(domain));
@@ -215,6 +218,17 @@ impl TestCluster {
             uids: one_uid(uid),
         };
         self.operate(record.shard, record.id, remove);
+    }
+
+    /// Replaces the rights of `anyone` to INBOX.
+    fn share_inbox(&mut self, record: &AccountRecord, rights: &str) {
+        let share = AccountOperation::SetAcl {
+            mailbox: MailboxRef::Name(MailboxName::inbox()),
+            grantee: AclGrantee::Anyone,
+            update: RightsUpdate::Replace,
+            rights: Rights::parse(rights).unwrap(),
+        };
+        self.operate(record.shard, record.id, share);
     }
 
     /// Makes a backup of all groups. What follows is in its log.

@@ -95,6 +95,11 @@ impl Rights {
         Rights(self.0 | others.0)
     }
 
+    /// Returns the rights that both sets have.
+    pub const fn intersection(self, others: Rights) -> Rights {
+        Rights(self.0 & others.0)
+    }
+
     /// True if all of `rights` are in the set.
     pub const fn contains(self, rights: Rights) -> bool {
         self.0 & rights.0 == rights.0
@@ -103,6 +108,11 @@ impl Rights {
     /// True if at least one of `rights` is in the set.
     pub const fn has_any(self, rights: Rights) -> bool {
         self.0 & rights.0 != 0
+    }
+
+    /// True if the holder can read the mailbox's messages, or can grant that right.
+    pub const fn exposes_mail(self) -> bool {
+        self.has_any(Rights::READ.union(Rights::ADMINISTER))
     }
 
     /// True for the empty set.

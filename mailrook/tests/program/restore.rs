@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fs, path::Path, process::Command};
 
-use mailrook_admin_api::AdminClient;
+use mailrook_admin_api::{AdminClient, MailboxShare};
 use mailrook_migrate_mailbox::{
     AccountMail, AddOutcome, ForeignMessage, ForeignNumbers, StoredUidl, UidChoice, Uidl,
 };
@@ -131,6 +131,87 @@ fn sync(node: &Node, folder: &Path) -> BTreeSet<String> {
         name.split(':').next().unwrap().to_owned()
     };
     mail.map(name).collect()
+}
+
+/// The user's shares, as `MAILBOX:GRANTEE`.
+fn shares(node: &Node) -> Vec<String> {
+    let list = node.json(&["share", "list", "--account", USER, "--mailboxes", "--json"]);
+    let list: Vec<MailboxShare> = serde_json::from_value(list.unwrap()).unwrap();
+    let entry = |share: &MailboxShare| format!("{}:{}", share.mailbox, share.with);
+    list.iter().map(entry).collect()
+}
+
+#[test]
+fn import_and_restore_give_mail_no_new_reader() {
+    let mut machines = Machines::new(1);
+    let [backup, key, maildir] =
+        ["backup", "backup.key", "Maildir"].map(|name| machines.data(name).display().to_string());
+    start_with_user(&mut machines.nodes[0]);
+    let node = &machines.nodes[0];
+    let done = |line: &str| node.done(&Vec::from_iter(line.split(' ')));
+    let write = |path: &str, text: &str| {
+        let path = Path::new(&maildir).join(path);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    };
+    done("account add bob@example.test --no-password");
+    let mut imap = login(node);
+    append(&mut imap, "INBOX", "private");
+    for folder in [".", ".Staff", ".Staff.Pay.2026"] {
+        write(
+            &format!("{folder}/cur/1.a:2,S"),
+            &format!("Subject: {folder}\n\ntext\n"),
+        );
+    }
+    write("dovecot-acl", "user=bob lr\n");
+    write(".Staff/dovecot-acl", "user=bob lr\n");
+    let source = format!("maildir:{maildir}");
+    let import = ["import", USER, "--from", &source, "--no-training"];
+    node.done(&import);
+    assert_eq!(shares(node), ["Staff:bob@example.test"]);
+
+    node.done(&["backup", "key", &key]);
+    node.done(&["backup", "create", "--to", &backup, "--recipient", &key]);
+    let restore = ["restore", "account", USER, "--from", &backup, "--key", &key];
+    for command in ["DELETE Staff/Pay/2026", "DELETE Staff/Pay"] {
+        assert!(imap.tagged("e", command).contains("e OK"));
+    }
+    let mut empty_staff = || {
+        for command in ["SELECT Staff", "STORE 1:* +FLAGS (\\Deleted)", "CLOSE"] {
+            assert!(imap.tagged("e", command).contains("e OK"));
+        }
+    };
+    // A renamed grantee is no new reader.
+    done("account rename bob@example.test rob@example.test --drop-old-address");
+    empty_staff();
+    node.done(&restore);
+    assert_eq!(message_count(node, USER, "Staff/Pay/2026"), 1);
+    assert_eq!(shares(node), ["Staff:rob@example.test"]);
+
+    // The next owner of the address is one.
+    done("account add bob@example.test --no-password");
+    done("share add alice@example.test bob@example.test read --mailbox Staff");
+    empty_staff();
+    let (code, printed, _) = node.run(&restore);
+    assert!(
+        code == 1 && printed.contains("now shared with bob@example.test, who"),
+        "{printed}"
+    );
+    let said = node.refused(&import);
+    assert!(said.contains("shared with rob@example.test, but"), "{said}");
+    assert_eq!(message_count(node, USER, "Staff"), 0);
+
+    let before = shares(node);
+    let printed = node.done(&[&restore[..], &["--into-mailbox", "Staff/Old"]].concat());
+    assert!(
+        printed.contains("rob@example.test lr --mailbox=Staff/Old/Staff\n"),
+        "{printed}"
+    );
+    node.done(&[&import[..], &["--allow-shared"]].concat());
+    assert_eq!(message_count(node, USER, "Staff"), 1);
+    // With nothing to add, a rerun needs no consent.
+    node.done(&import);
+    assert_eq!(shares(node), before);
 }
 
 #[test]

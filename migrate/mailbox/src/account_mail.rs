@@ -151,7 +151,7 @@ impl AccountMail {
 
     /// Creates a folder and its parents if they are missing, and adopts the source's UIDVALIDITY and
     /// UIDNEXT (`numbers`) if the folder has never held a message. Call it again in each pass with
-    /// the current numbers.
+    /// the current numbers. New folders inherit no ACL.
     ///
     /// Under an exclusive fence, UIDNEXT is adopted at once, and a folder is reset first if it is
     /// empty, or holds only copies made under another UIDVALIDITY. A folder that has received any

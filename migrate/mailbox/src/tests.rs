@@ -8,8 +8,8 @@ use mailrook_store_api::{
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{
-    AccountId, Address, Domain, Flags, MailboxName, ModSeq, Rights, SystemFlags, Timestamp, Uid,
-    UidSet, UidValidity,
+    AccountId, Address, Domain, Feature, Flags, MailboxName, ModSeq, Rights, SystemFlags,
+    Timestamp, Uid, UidSet, UidValidity,
 };
 
 use crate::{
@@ -192,7 +192,7 @@ async fn a_deposed_worker_and_an_import_are_refused() {
 #[tokio::test]
 async fn below_the_feature_level_only_reading_works() {
     let (cluster, stores, account) = start().await;
-    cluster.set_level(12);
+    cluster.set_level(Feature::Adoption.level() - 1);
     let mail = AccountMail::open(stores, account);
     let refused = open_inbox(&mail).await.unwrap_err().to_string();
     assert!(refused.contains("mailrook cluster upgrade"), "{refused}");
@@ -230,4 +230,48 @@ async fn pipelined_batches_commit_in_order_and_stop_at_a_failure() {
     assert!(failed.eq([false, false, false, false, true, true]));
     let uids = mail.uids(&inbox).await.unwrap();
     assert!(uids.iter().map(|uid| uid.get()).eq(1..=4), "{uids}");
+}
+
+#[tokio::test]
+async fn new_folders_inherit_no_acl_wherever_their_creation_is_interrupted() {
+    let name = |text| MailboxName::parse(text).unwrap();
+    // Three commands have six steps, so the last rounds are not interrupted.
+    for (step, is_migration) in (1..=8).flat_map(|step| [(step, false), (step, true)]) {
+        let (cluster, stores, account) = start().await;
+        let open = async || match is_migration {
+            true => AccountMail::claim(stores.clone(), account, FENCE)
+                .await
+                .unwrap(),
+            false => AccountMail::open(stores.clone(), account),
+        };
+        let mail = open().await;
+        let staff = mail.open_folder(&name("Staff"), None, None).await.unwrap();
+        let shared = vec![(Grantee::Anyone, Rights::READ)];
+        mail.set_acl(&staff.folder, shared.clone()).await.unwrap();
+        let count_private = async || {
+            assert_eq!(mail.acl(&staff.folder).await.unwrap(), shared);
+            let mut folders = mail.folders().await.unwrap().folders;
+            folders.retain(|folder| folder.id != staff.folder.id);
+            for folder in &folders {
+                let acl = mail.acl(folder).await.unwrap();
+                assert_eq!(acl, [], "{} at step {step}", folder.name);
+            }
+            folders.len()
+        };
+        let before = count_private().await;
+
+        let pay = name("Staff/Pay/2026");
+        cluster.disconnect_at(step);
+        let first = mail.open_folder(&pay, None, None).await;
+        assert!(step > 4 || first.is_err());
+        cluster.disconnect_at(0);
+        cluster.set_reachable(true);
+        count_private().await;
+
+        let rerun = open().await;
+        for folder in [&pay, &staff.folder.name] {
+            rerun.open_folder(folder, None, None).await.unwrap();
+        }
+        assert_eq!(count_private().await, before + 2, "step {step}");
+    }
 }

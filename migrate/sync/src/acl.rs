@@ -77,6 +77,41 @@ impl Pass<'_> {
         Ok(())
     }
 
+    /// Revokes the read access that a new folder on the old server has inherited (RFC 4314 §4).
+    /// [`Pass::return_acls`] then grants the rights of the local folder.
+    pub async fn revoke_inherited_acl(&mut self, source: &[u8]) -> Result<(), Fault> {
+        let entries = imap!(self.remote, client => client.acl(source))?;
+        let mut users = self.users().await?;
+        let (mut guests, mut has_own_entry) = (Vec::new(), false);
+        for AclEntry { identifier, rights } in entries {
+            // Dovecot marks global entries with `#`. IMAP cannot change them.
+            if identifier.starts_with(['-', '#']) || identifier == "administrators" {
+                continue;
+            }
+            let address = self.address_of(&identifier, &mut users).await?;
+            if ["owner", self.login].contains(&identifier.as_str())
+                || address.as_ref() == Some(&users.owner)
+            {
+                has_own_entry = true;
+            } else if parse_rights(&rights).exposes_mail() {
+                guests.push(identifier);
+            }
+        }
+        // In a public folder, the user's own rights may come from a group or from `anyone`.
+        if !guests.is_empty() && !has_own_entry {
+            let (login, all) = (self.login, Rights::ALL.to_string());
+            imap!(self.remote, client => client.set_acl(source, login, &all))?;
+        }
+        for guest in guests {
+            imap!(self.remote, client => client.set_acl(source, &guest, ""))?;
+            if is_group(&guest) {
+                let reason = format!("{guest} does not inherit its rights to the parent folder");
+                self.report.note(SyncItem::Acl(readable(source)), reason);
+            }
+        }
+        Ok(())
+    }
+
     async fn users(&mut self) -> Result<Users, SyncError> {
         let record = self.stores.directory.account_by_id(self.account).await?;
         let record =

@@ -175,8 +175,13 @@ impl Pass<'_> {
                 imap!(once self.remote, client => client.create(&source, special_use))?;
             }
         }
-        let validity = self.remote.status(&source).await?.uid_validity;
-        let validity = validity
+        let status = self.remote.status(&source).await?;
+        // An empty folder may stem from an interrupted rollback.
+        if !exists || status.messages == Some(0) {
+            self.revoke_inherited_acl(&source).await?;
+        }
+        let validity = status
+            .uid_validity
             .ok_or_else(|| Fault::Item("the old server reports no UIDVALIDITY".to_owned()))?;
         let link = Link::new(source, validity, folder.name.clone(), Some(folder.id));
         self.checkpoint.links.push(link);

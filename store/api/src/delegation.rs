@@ -119,18 +119,9 @@ impl AccountShares {
         directory: &dyn AccountDirectory,
         owner: AccountId,
     ) -> Result<AccountShares, StoreError> {
-        let mut shares = AccountShares::default();
         let owner = Some(PolicySubject::Account(owner));
-        for share in policies::list::<Share>(directory, owner).await? {
-            match (share.value, share.key.target) {
-                (Share::Account(rights), Some(grantee)) => shares.whole.push((grantee, rights)),
-                (Share::AclGroup(id), Some(PolicySubject::Alias(group))) => {
-                    shares.groups.insert(id, group);
-                }
-                _ => {}
-            }
-        }
-        Ok(shares)
+        let grants = policies::list::<Share>(directory, owner).await?;
+        Ok(grants.into_iter().collect())
     }
 
     /// Account or alias that an ACL entry names; `None` for `anyone` and for a removed group.
@@ -140,6 +131,22 @@ impl AccountShares {
             AclGrantee::Group(id) => self.groups.get(&id).cloned().map(PolicySubject::Alias),
             AclGrantee::Anyone => None,
         }
+    }
+}
+
+impl FromIterator<Stored<Share>> for AccountShares {
+    fn from_iter<I: IntoIterator<Item = Stored<Share>>>(grants: I) -> AccountShares {
+        let mut shares = AccountShares::default();
+        for share in grants {
+            match (share.value, share.key.target) {
+                (Share::Account(rights), Some(grantee)) => shares.whole.push((grantee, rights)),
+                (Share::AclGroup(id), Some(PolicySubject::Alias(group))) => {
+                    shares.groups.insert(id, group);
+                }
+                _ => {}
+            }
+        }
+        shares
     }
 }
 

@@ -10,6 +10,7 @@
 //! *Architecture Invariant:* this crate depends on neither RocksDB, Raft nor the shard's state
 //! machine, so that everything above it compiles and tests quickly.
 
+mod acl_inheritance;
 mod adoption;
 mod body_read_ahead;
 mod calls;
@@ -50,6 +51,7 @@ mod thread_keys;
 mod transmission_begin;
 mod uploaded_files;
 
+pub use acl_inheritance::prevent_acl_inheritance;
 pub use adoption::AdoptionRequest;
 pub use body_read_ahead::BodyReadAhead;
 pub use calls::{DirectoryCalls, MailstoreCalls, PendingCall, PendingOperation, QueueCalls};

@@ -185,7 +185,8 @@ fn body_key(text: &str) -> Vec<u8> {
 }
 
 /// Subjects of an account's messages, with `!` after those whose body is lost, their stored
-/// UIDLs, the sizes of its contact cards, its active script, vacation subject and forwarding.
+/// UIDLs, its ACLs, the sizes of its contact cards, its active script, vacation subject and
+/// forwarding.
 fn listing(state: &AccountState<'_>) -> Result<String, CliError> {
     let mut subjects = Vec::new();
     for mailbox in state.contents()? {
@@ -195,6 +196,7 @@ fn listing(state: &AccountState<'_>) -> Result<String, CliError> {
             subjects.push(message.sender_and_subject().1 + mark);
             Ok(ControlFlow::Continue(()))
         })?;
+        subjects.extend(mailbox.acl.iter().map(|of| format!("acl:{}", of.rights)));
         state.visit_uidls(mailbox.info.status.id, &mut |uidls| {
             subjects.extend(uidls.iter().map(|of| format!("{}={}", of.uid, of.uidl)));
             Ok(())
@@ -406,6 +408,28 @@ fn mail_after_a_log_gap_returns_and_no_deletion_hits_it() {
         losses.contains("a@example.test\n    mail that arrived after"),
         "{losses}"
     );
+}
+
+#[test]
+fn log_gap_revives_no_revoked_share() {
+    for (has_gap, kept) in [(true, ""), (false, " acl:lr")] {
+        let (mut cluster, accounts) = two_accounts();
+        let [a, b] = &accounts;
+        cluster.share_inbox(a, "lr");
+        cluster.share_inbox(b, "lr");
+        cluster.share_inbox(a, "");
+        let revocation = cluster.groups[&a.shard].log.len() as u64;
+        cluster.deliver(a, "a5");
+        let damage = match has_gap {
+            true => Damage::Entry(a.shard, revocation),
+            false => Damage::Body(body_key("a1")),
+        };
+        let (listings, losses) = restore_cluster(&with_damage(cluster, damage), &accounts);
+        assert!(listings[0].ends_with("a4 a5"), "{listings:?}");
+        assert_eq!(listings[1], format!("b1 b2 b3 b4{kept}"));
+        let command = format!("share add {} anyone lr --mailbox=INBOX", b.address);
+        assert_eq!(losses.contains(&command), has_gap, "{losses}");
+    }
 }
 
 #[test]

@@ -96,3 +96,19 @@ fn trash_and_deleted_mailboxes_count_and_filing_does_not() {
         ["INBOX:emptied", "INBOX:trashed", "Project:plan"]
     );
 }
+
+#[test]
+fn deleted_mail_has_the_rights_that_held_at_every_deletion() {
+    let mut cluster = TestCluster::new();
+    let a = cluster.add("a@example.test");
+    cluster.back_up();
+    for (uid, rights) in (1..).zip(["lrs", "lp", "lr"]) {
+        cluster.share_inbox(&a, rights);
+        cluster.deliver(&a, rights);
+        cluster.remove(&a, "INBOX", uid);
+    }
+    let deleted = AccountState::salvage(&cluster, (a.shard, a.id), Some(Timestamp(0)), |state| {
+        Ok(state.replay.deletions.contents(&state.contents()?))
+    });
+    assert_eq!(deleted.unwrap()[0].acl[0].rights.to_string(), "l");
+}

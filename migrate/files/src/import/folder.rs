@@ -6,14 +6,12 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use mailrook_migrate_formats::{
-    self as formats, AclEntry, Message, Problem, SourceFolder, SpillMap,
-};
+use mailrook_migrate_formats::{self as formats, Message, Problem, SourceFolder, SpillMap};
 use mailrook_migrate_mailbox::{
-    AddOutcome, AddedMessages, Folder, ForeignMessage, ForeignNumbers, Grantee, MailError,
-    MappedFolder, OpenedFolder, PipelinePosition, StoredUidl, UidChoice, Uidl, map_flags,
+    AddOutcome, AddedMessages, Folder, ForeignMessage, ForeignNumbers, MailError, MappedFolder,
+    OpenedFolder, PipelinePosition, StoredUidl, UidChoice, Uidl, map_flags,
 };
-use mailrook_types::{Address, MailboxName, ModSeq, Rights, Uid};
+use mailrook_types::{MailboxName, ModSeq, Uid};
 use tokio::{sync::mpsc, task::JoinSet};
 
 use super::{
@@ -30,6 +28,8 @@ pub(super) struct FolderImport<'a, 'b> {
     opened: HashMap<MailboxName, Option<OpenedFolder>>,
     /// Folders for which the server has refused a request. Their other messages are only counted.
     refused: HashSet<MailboxName>,
+    /// Folders that take no mail, each with the grantees that cannot read its source.
+    overshared: HashMap<MailboxName, Vec<String>>,
     /// UIDLs seen so far. A POP3 client would skip a message with a duplicate UIDL.
     uidls: SpillMap<()>,
     /// Position of the next batch; `None` if requests must not overlap.
@@ -71,6 +71,7 @@ impl FolderImport<'_, '_> {
             subscribes,
             opened: HashMap::new(),
             refused: HashSet::new(),
+            overshared: HashMap::new(),
             uidls: SpillMap::default(),
             pipeline: None,
             in_flight: None,
@@ -193,6 +194,11 @@ impl FolderImport<'_, '_> {
             let reason = "the folder has held other mail, so the imported messages get new UIDs";
             import.report.warn(Problem::new(name, reason));
         }
+        let folder = opened.as_ref().map(|opened| &opened.folder);
+        let readers = import.import_acl(name, folder, &metadata.acl).await?;
+        if !readers.is_empty() && !import.arguments.allow_shared {
+            self.overshared.insert(name.clone(), readers);
+        }
         import.report.folder(name);
         self.opened.insert(name.clone(), opened.clone());
         Ok(opened)
@@ -255,11 +261,20 @@ impl FolderImport<'_, '_> {
         let opened = self.open(target, metadata).await?;
         let keeps_uids = opened.as_ref().is_some_and(|opened| opened.keeps_uids);
         let (foreign, messages) = self.convert(name, keeps_uids, batch);
+        let readers = self.overshared.get(name);
         let folder = match opened.map(|opened| opened.folder) {
-            Some(folder) if !self.import.arguments.dry_run => folder,
+            Some(folder) if !self.import.arguments.dry_run && readers.is_none() => folder,
             existing => {
                 let present = dry_run::count_present(&self.import.mail, existing, &foreign).await?;
                 let counts = self.import.report.folder(name);
+                if let Some(readers) = readers.filter(|_| present < foreign.len() as u64) {
+                    counts.confirm(0, present);
+                    return Err(MailError::Refused(format!(
+                        "the folder is shared with {}, but its source is not: name a new folder \
+                         with --into-mailbox, or add --allow-shared",
+                        readers.join(", ")
+                    )));
+                }
                 counts.confirm(foreign.len() as u64 - present, present);
                 return Ok(());
             }
@@ -383,55 +398,17 @@ impl FolderImport<'_, '_> {
         Some(uidl)
     }
 
-    /// Creates the folder if it had no message, and sets its UIDNEXT and ACL.
+    /// Creates the folder if it had no message, and sets its UIDNEXT.
     async fn finish(
         &mut self,
         target: &MappedFolder,
         metadata: &formats::Folder,
     ) -> Result<(), MailError> {
         let opened = self.open(target, metadata).await?;
-        let Import {
-            client,
-            mail,
-            report,
-            arguments,
-            ..
-        } = &mut *self.import;
-        let mut warn = |grantee: String, why: String| {
-            report.warn(Problem::new(
-                &target.name,
-                format!("not shared with {grantee}: {why}"),
-            ));
-        };
-        let mut entries = Vec::new();
-        for entry in &metadata.acl {
-            match parse_acl_entry(entry, &arguments.address) {
-                Ok(entry) => entries.push(entry),
-                Err(why) => warn(entry.grantee.clone(), why),
-            }
+        match opened.filter(|opened| opened.keeps_uids && !self.import.arguments.dry_run) {
+            Some(opened) => self.import.mail.finish_folder(&opened.folder).await,
+            None => Ok(()),
         }
-        let skipped = match opened.filter(|_| !arguments.dry_run) {
-            None => dry_run::unknown_grantees(client, entries).await?,
-            Some(OpenedFolder { folder, keeps_uids }) => {
-                if keeps_uids {
-                    mail.finish_folder(&folder).await?;
-                }
-                if entries.is_empty() {
-                    return Ok(());
-                }
-                let mut acl = mail.acl(&folder).await?;
-                for entry in entries {
-                    if !acl.iter().any(|(known, _)| *known == entry.0) {
-                        acl.push(entry);
-                    }
-                }
-                mail.set_acl(&folder, acl).await?
-            }
-        };
-        for (grantee, why) in skipped {
-            warn(grantee.to_string(), why);
-        }
-        Ok(())
     }
 }
 
@@ -448,22 +425,4 @@ impl SentMessage {
             .unwrap_or(u32::MAX);
         (!is_default).then_some(StoredUidl { uid, order, uidl })
     }
-}
-
-/// Parses an ACL entry. A login name without a domain is taken to be in the owner's domain.
-fn parse_acl_entry(entry: &AclEntry, owner: &Address) -> Result<(Grantee, Rights), String> {
-    let user = |text: &str| {
-        Address::parse(text)
-            .map(Grantee::User)
-            .map_err(|error| error.to_string())
-    };
-    let grantee = match entry.grantee.as_str() {
-        "anyone" => Grantee::Anyone,
-        address if address.contains('@') => user(address)?,
-        name => user(&format!("{name}@{}", owner.domain))?,
-    };
-    Ok((
-        grantee,
-        Rights::parse(&entry.rights).map_err(|error| error.to_string())?,
-    ))
 }

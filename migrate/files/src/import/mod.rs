@@ -7,6 +7,7 @@ mod batches;
 mod dry_run;
 mod folder;
 mod names;
+mod shares;
 
 use clap::Args;
 use mailrook_admin_api::{AdminClient, AdminRequest};
@@ -40,6 +41,9 @@ pub struct ImportArguments {
     /// Import under this folder; a single mbox file or the Maildir root goes into it instead of INBOX
     #[arg(long = "into-mailbox", alias = "into", value_name = "MAILBOX", value_parser = MailboxName::parse)]
     into: Option<MailboxName>,
+    /// Also import into existing folders that are shared more widely than their source
+    #[arg(long)]
+    allow_shared: bool,
     /// Do not train the spam filter on the account's mail
     #[arg(long)]
     no_training: bool,

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use mailrook_store_api::{
-    SHARING_OWNERS_MAX, ShareAudience, SharingOwners,
+    SHARING_OWNERS_MAX, ShareAudience, SharingOwners, prevent_acl_inheritance,
     shard::{AclEntry, AclGrantee, MailboxRef, adoption_change, adoption_query},
 };
-use mailrook_types::{MailboxId, Rights};
+use mailrook_types::{MailboxId, MailboxName, Rights};
 
 use super::LocalAccount;
 use crate::{Grantee, MailError};
@@ -68,6 +68,16 @@ impl LocalAccount {
             self.change(revoke).await?;
         }
         Ok(skipped)
+    }
+
+    /// Ensures that a folder that is about to be opened inherits no ACL.
+    pub(super) async fn prevent_inheritance(&self, name: &MailboxName) -> Result<(), MailError> {
+        let mut sequence = self.take_sequence().await?;
+        let reply =
+            prevent_acl_inheritance(self.store(), &mut sequence, self.id, self.token, name, None);
+        let reply = reply.await?;
+        self.sequences.lock().push(sequence);
+        Ok(reply?)
     }
 
     async fn stored_acl(&self, id: MailboxId) -> Result<Vec<AclEntry>, MailError> {

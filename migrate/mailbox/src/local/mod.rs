@@ -8,11 +8,9 @@ use std::sync::Arc;
 
 use mailrook_store_api::{
     AccountDirectory, Mailstore, MailstoreCalls, OperationTracker, SharedTables,
-    shard::{
-        AdoptionChangeCall, LEVEL_ADOPTION, ShardQueryCall, account_operation, adoption_change,
-    },
+    shard::{AdoptionChangeCall, ShardQueryCall, account_operation, adoption_change},
 };
-use mailrook_types::AccountId;
+use mailrook_types::{AccountId, Feature};
 use parking_lot::Mutex;
 
 use crate::{
@@ -94,6 +92,7 @@ impl LocalAccount {
                 return self.set_uidls(id, &uidls).await.map(|()| Response::Done);
             }
             Request::Open(name, special_use, numbers) => {
+                self.prevent_inheritance(&name).await?;
                 let open = adoption_change::open_mailbox(name.clone(), special_use, numbers);
                 let opened = self.change(open).await?;
                 return Ok(Response::Opened(OpenedFolder {
@@ -122,17 +121,12 @@ impl LocalAccount {
 
     /// True if the cluster's feature level supports import and migration.
     async fn has_level(&self) -> Result<bool, MailError> {
-        Ok(self.store().has_feature_level(LEVEL_ADOPTION).await?)
+        Ok(self.store().has_feature(Feature::Adoption).await?)
     }
 
     async fn require_level(&self) -> Result<(), MailError> {
-        match self.has_level().await? {
-            true => Ok(()),
-            false => Err(MailError::Refused(format!(
-                "import and migration require feature level {LEVEL_ADOPTION}: upgrade every node, \
-                 then run `mailrook cluster upgrade`"
-            ))),
-        }
+        let required = self.store().require(Feature::Adoption).await?;
+        required.map_err(|disabled| MailError::Refused(disabled.to_string()))
     }
 
     /// Takes an operation sequence for a write.

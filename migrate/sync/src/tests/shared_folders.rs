@@ -16,6 +16,7 @@ use mailrook_types::{AccountId, Rights};
 use super::rig::*;
 use crate::OldServer;
 
+const COLLEAGUE: &str = "user2@example.test";
 const ORDERS: &str = "shared/user2@example.test/Orders";
 const LOCAL_ORDERS: &str = "Other Users/user2@example.test/Orders";
 
@@ -182,4 +183,28 @@ async fn public_folders_move_in_and_back_with_their_owner() {
     assert!(failures.contains("public root"), "{failures}");
     fs::write(&root, format!("user={USER} lrwstipekxa\n")).unwrap();
     complete(rig.worker().sync_back().await);
+}
+
+#[tokio::test]
+#[ignore = "needs --system"]
+async fn rollback_keeps_a_subfolder_of_a_shared_folder_private() {
+    let server = Server::dovecot(2).unwrap();
+    let mut rig = Rig::imap_only(&server, 0).await;
+    let mut client = rig.old_client().await;
+    client.create(b"Staff", None).await.unwrap();
+    client.set_acl(b"Staff", COLLEAGUE, "lr").await.unwrap();
+    let mut worker = rig.worker();
+    complete(worker.final_delta().await);
+    worker.release().await.unwrap();
+    let pay = name("Staff/Pay");
+    rig.mail().open_folder(&pay, None, None).await.unwrap();
+    rig.append_here("Staff/Pay", 1).await.unwrap();
+
+    complete(rig.worker().sync_back().await);
+    let mut client = rig.old_client().await;
+    for (folder, is_shared) in [("Staff", true), ("Staff/Pay", false)] {
+        let acl = client.acl(folder.as_bytes()).await.unwrap();
+        let has_guest = acl.iter().any(|entry| entry.identifier == COLLEAGUE);
+        assert_eq!(has_guest, is_shared, "{folder}");
+    }
 }

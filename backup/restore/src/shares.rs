@@ -1,0 +1,185 @@
+//! Comparison of a mailbox's ACL (RFC 4314) in the backup with that of the mailbox that receives
+//! its mail.
+//!
+//! A restore into a running cluster changes no ACL. It lists the shares that are missing, and puts
+//! no mail into a mailbox whose ACL has additional readers.
+
+use mailrook_admin_api::{MailboxShare, ShareGrantee};
+use mailrook_admin_cli::CliError;
+use mailrook_store_api::{
+    delegation::{AccountShares, Share},
+    meta::{AccountRecord, PolicyKind, PolicySelection, PolicySubject, meta_list, meta_query},
+    policies::Stored,
+    shard::{AclEntry, AclGrantee},
+};
+use mailrook_types::{AccountId, Address, Rights};
+
+use super::{
+    account::AccountRestore, account_state::DirectoryState, backup_command::refused,
+    current_names::CurrentNames,
+};
+
+/// Shares of a backed-up account, with grantees by their current addresses.
+pub(super) struct PastShares<'a> {
+    restore: &'a AccountRestore<'a>,
+    names: CurrentNames,
+    grants: AccountShares,
+    /// Current address of the account that receives the mail.
+    destination: Address,
+    /// True if `anyone` means the same domain at the destination.
+    is_same_domain: bool,
+    /// The owner, and the grantees of the whole account.
+    account_readers: Vec<ShareGrantee>,
+}
+
+impl<'a> PastShares<'a> {
+    pub(super) fn load(
+        restore: &'a AccountRestore<'a>,
+        record: &AccountRecord,
+        destination: &Address,
+    ) -> Result<PastShares<'a>, CliError> {
+        let names = CurrentNames::load(restore.directory, restore.live)?;
+        let mut shares = PastShares {
+            restore,
+            is_same_domain: names.domain(&record.address.domain) == destination.domain,
+            names,
+            grants: past_grants(restore.directory, record.id)?,
+            destination: destination.clone(),
+            account_readers: Vec::new(),
+        };
+        let whole = shares.grants.whole.iter().map(|(subject, _)| subject);
+        for subject in whole.chain([&PolicySubject::Account(record.id)]) {
+            let reader = shares.locate(subject)?;
+            shares.account_readers.extend(reader);
+        }
+        Ok(shares)
+    }
+
+    /// Returns the grantees of `live` that could not read a mailbox with the `past` ACL.
+    pub(super) fn added_readers(
+        &self,
+        past: &[AclEntry],
+        live: &[MailboxShare],
+    ) -> Result<Vec<String>, CliError> {
+        let mut readers = self.account_readers.clone();
+        for entry in past.iter().filter(|entry| entry.rights.exposes_mail()) {
+            readers.extend(self.grantee(entry.grantee)?);
+        }
+        let was_public = readers.contains(&ShareGrantee::Anyone);
+        // A group may have members in other domains.
+        let is_colleague = |grantee: &ShareGrantee| {
+            matches!(grantee, ShareGrantee::User(user)
+                if user.domain == self.destination.domain
+                    && self.restore.live.account(user).is_some())
+        };
+        let could_read = |with| readers.contains(with) || was_public && is_colleague(with);
+        let added = (live.iter()).filter(|of| rights(of).exposes_mail() && !could_read(&of.with));
+        Ok(added.map(|share| share.with.to_string()).collect())
+    }
+
+    /// Returns a note for each entry of the `past` ACL that `mailbox` lacks.
+    pub(super) fn missing(
+        &self,
+        mailbox: &str,
+        past: &[AclEntry],
+        live: &[MailboxShare],
+    ) -> Result<Vec<String>, CliError> {
+        let mut notes = Vec::new();
+        for entry in past {
+            let Some(grantee) = self.grantee(entry.grantee)? else {
+                notes.push(format!(
+                    "Share not restored: a grantee of {mailbox} was removed, or is `anyone` of \
+                     another domain."
+                ));
+                continue;
+            };
+            let grants =
+                |of: &MailboxShare| of.with == grantee && rights(of).contains(entry.rights);
+            if !live.iter().any(grants) && grantee != ShareGrantee::User(self.destination.clone()) {
+                let command = share_command(&self.destination, &grantee, entry.rights, mailbox);
+                notes.push(format!("Share not restored; to grant it: {command}"));
+            }
+        }
+        notes.dedup();
+        Ok(notes)
+    }
+
+    fn grantee(&self, grantee: AclGrantee) -> Result<Option<ShareGrantee>, CliError> {
+        if grantee == AclGrantee::Anyone {
+            return Ok(self.is_same_domain.then_some(ShareGrantee::Anyone));
+        }
+        let subject = self.grants.subject_of(grantee);
+        subject.map_or(Ok(None), |subject| self.locate(&subject))
+    }
+
+    /// Finds the current address of an account or group; `None` if it has passed to a successor.
+    fn locate(&self, subject: &PolicySubject) -> Result<Option<ShareGrantee>, CliError> {
+        let (directory, live) = (self.restore.directory, self.restore.live);
+        let address = match self.names.subject(subject) {
+            PolicySubject::Alias(group) => live.account(&group).is_none().then_some(group),
+            PolicySubject::Account(id) => {
+                let Some(record) = directory.read(meta_query::account_by_id(id))? else {
+                    return Ok(None);
+                };
+                let record = self.names.record(*record);
+                match live.locate(&record, self.restore.context) {
+                    // A removed account may still be restored under its address.
+                    Ok(address) => address.or(Some(record.address)),
+                    Err(CliError::Refused(_)) => None,
+                    Err(error) => return Err(error),
+                }
+            }
+            PolicySubject::Site | PolicySubject::Domain(_) => None,
+        };
+        Ok(address.map(ShareGrantee::User))
+    }
+}
+
+/// Reads the backed-up grants of access to an owner's mailboxes.
+pub(super) fn past_grants(
+    directory: &DirectoryState<'_>,
+    owner: AccountId,
+) -> Result<AccountShares, CliError> {
+    let owner = PolicySubject::Account(owner);
+    let referring = meta_list::policies(PolicySelection::Referring(owner.clone()));
+    (directory.list(referring)?.into_iter())
+        .filter(|of| of.key.kind == PolicyKind::ACCOUNT_SHARE && of.key.owner == owner)
+        .map(|record| Stored::<Share>::try_from(record).map_err(refused))
+        .collect()
+}
+
+/// Formats the command that grants a share. Users choose mailbox names, so it is quoted for a shell.
+pub(super) fn share_command(
+    owner: &Address,
+    grantee: &ShareGrantee,
+    rights: Rights,
+    mailbox: &str,
+) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+@".contains(c);
+    let quote = |word: String| match word.chars().all(is_plain) {
+        true => word,
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    };
+    let [owner, grantee, mailbox] =
+        [owner.to_string(), grantee.to_string(), mailbox.to_owned()].map(quote);
+    format!("mailrook share add {owner} {grantee} {rights} --mailbox={mailbox}")
+}
+
+/// Parses a share's rights. Letters of a newer server count as all rights.
+fn rights(share: &MailboxShare) -> Rights {
+    Rights::parse(&share.rights).unwrap_or(Rights::ALL)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn share_command_quotes_the_mailbox() {
+        let owner = Address::parse("a@example.test").unwrap();
+        assert_eq!(
+            share_command(&owner, &ShareGrantee::Anyone, Rights::READ, "Ann's $5"),
+            r"mailrook share add a@example.test anyone r --mailbox='Ann'\''s $5'"
+        );
+    }
+}
