@@ -10,11 +10,8 @@ use std::{
     time::Duration,
 };
 
-use mailrook_store_api::{
-    AccountDirectory, DirectoryCalls, StoreError,
-    meta::{LEVEL_FOREIGN_PASSWORDS, meta_query},
-};
-use mailrook_types::{AccountId, Timestamp};
+use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError, meta::meta_query};
+use mailrook_types::{AccountId, Feature, Timestamp};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
@@ -114,7 +111,7 @@ impl ForeignPasswords {
 
     async fn read(&self, directory: &dyn AccountDirectory) -> Result<bool, StoreError> {
         if !self.has_level.load(Ordering::Relaxed) {
-            if feature_level(directory).await? < LEVEL_FOREIGN_PASSWORDS {
+            if feature_level(directory).await? < Feature::ForeignPasswords.level() {
                 return Ok(false);
             }
             self.has_level.store(true, Ordering::Relaxed);

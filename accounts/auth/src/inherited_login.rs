@@ -16,10 +16,10 @@ use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
     meta::{
         AccountHome, AccountRecord, Credential, CredentialScope, ExternalHome, ForeignPassword,
-        LEVEL_ACCESS, LoginAccount, LoginTarget, NewAccount, inherited_verifier, meta_command,
+        LoginAccount, LoginTarget, NewAccount, inherited_verifier, meta_command,
     },
 };
-use mailrook_types::Address;
+use mailrook_types::{Address, Feature};
 use tokio::time::timeout;
 
 use crate::{
@@ -225,7 +225,7 @@ impl InheritedLogin<'_> {
             let verifier = inherited_verifier(&verifier.to_bytes());
             // The first login makes a verifier native, so only a native one has sessions.
             if known.foreign().is_none()
-                && feature_level(self.directory).await? >= LEVEL_ACCESS
+                && feature_level(self.directory).await? >= Feature::PasswordRenewal.level()
                 && self.logins.foreign_passwords.may_renew(record.id)
             {
                 let renewed = renew_password(self.directory, record.id, known, verifier).await?;

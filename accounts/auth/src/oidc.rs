@@ -22,11 +22,11 @@ use mailrook_pacing::LogLimiter;
 use mailrook_store_api::{
     StoreError,
     domain_controls::is_suspended,
-    meta::{AccountRecord, CredentialScope, LEVEL_REVOCATIONS, LoginTarget},
+    meta::{AccountRecord, CredentialScope, LoginTarget},
     shared_state::{Codec, Table},
     table_ids::OIDC_SIGN_INS,
 };
-use mailrook_types::{AccountId, Timestamp};
+use mailrook_types::{AccountId, Feature, Timestamp};
 
 use crate::{
     BrowserLogins, BrowserSession, BrowserSessionId, ForwardedLogin, LOG_INTERVAL, LoginFailure,
@@ -46,8 +46,6 @@ use crate::{
 /// code, which is ten minutes at most (RFC 6749 §4.1.2).
 pub const SIGN_ON_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-/// Minimum feature level at which all nodes can read single sign-on sessions.
-const LEVEL_SIGN_ON: u32 = LEVEL_REVOCATIONS;
 /// Maximum number of accounts that one logout token signs out. There are several only if the user's
 /// address has changed at the provider.
 const LOGOUT_ACCOUNTS_MAX: u32 = 100;
@@ -230,12 +228,9 @@ impl SingleSignOn {
         let identity = self.identify(back).await?;
         let record = self.account_of(&identity.account, address).await?;
         let level = feature_level(&*browsers.directory).await?;
-        if level < LEVEL_SIGN_ON {
-            return Err(unavailable(&format!(
-                "single sign-on needs feature level {LEVEL_SIGN_ON}, and the cluster is at \
-                 {level}: upgrade all nodes, then run `mailrook cluster upgrade`"
-            )));
-        }
+        Feature::SingleSignOn
+            .require(level)
+            .map_err(|disabled| unavailable(&disabled.to_string()))?;
         let subject = TokenSubject::IdToken(&identity.subject);
         let oauth = self.client.oauth_settings();
         let verdict = check_subject(&*browsers.directory, record.id, subject, oauth).await?;

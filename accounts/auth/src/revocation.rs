@@ -23,11 +23,9 @@ use mailrook_net::{SessionEndMessage, SessionEntry, SessionRegistry};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
     domain_controls::is_suspended,
-    meta::{
-        AccountRecord, LEVEL_REVOCATIONS, LoginAccount, MetaCommandCall, meta_command, meta_query,
-    },
+    meta::{AccountRecord, LoginAccount, MetaCommandCall, meta_command, meta_query},
 };
-use mailrook_types::AccountId;
+use mailrook_types::{AccountId, Feature};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, time::sleep};
@@ -351,5 +349,5 @@ async fn append_to_log(
 }
 
 async fn has_log(directory: &dyn AccountDirectory) -> Result<bool, StoreError> {
-    Ok(feature_level(directory).await? >= LEVEL_REVOCATIONS)
+    Ok(feature_level(directory).await? >= Feature::Revocations.level())
 }

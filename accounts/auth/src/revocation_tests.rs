@@ -14,14 +14,11 @@ use mailrook_sasl::ChannelBindings;
 use mailrook_store_api::{
     AccountDirectory, StoreFuture,
     domain_controls::DomainSuspension,
-    meta::{
-        CredentialScope, LEVEL_REVOCATIONS, MetaAnswer, MetaCommand, MetaQuery, MetaReply,
-        REVOCATIONS_KEPT,
-    },
+    meta::{CredentialScope, MetaAnswer, MetaCommand, MetaQuery, MetaReply, REVOCATIONS_KEPT},
     policies,
 };
 use mailrook_store_memory::MemoryCluster;
-use mailrook_types::AccountId;
+use mailrook_types::{AccountId, Feature};
 use tokio::{task::JoinHandle, time::sleep};
 
 use crate::{
@@ -47,7 +44,7 @@ impl AccountDirectory for WatchedDirectory {
     fn query(&self, query: MetaQuery) -> StoreFuture<'_, MetaAnswer> {
         self.queries.fetch_add(1, Ordering::Relaxed);
         let reads_log = matches!(query, MetaQuery::Revocations { .. });
-        assert!(!reads_log || self.level >= LEVEL_REVOCATIONS);
+        assert!(!reads_log || self.level >= Feature::Revocations.level());
         async move {
             let mut answer = self.cluster.query(query).await?;
             if let MetaAnswer::ClusterSettings(settings) = &mut answer {
@@ -192,7 +189,10 @@ const NOBODY: [&str; 0] = [];
 
 #[tokio::test(start_paused = true)]
 async fn each_revocation_ends_its_sessions_and_no_others() {
-    for level in [LEVEL_REVOCATIONS - 1, LEVEL_REVOCATIONS] {
+    for level in [
+        Feature::Revocations.level() - 1,
+        Feature::Revocations.level(),
+    ] {
         for (action, survivors) in [
             ("remove account", &NOBODY[..]),
             ("disable", &NOBODY),
@@ -249,7 +249,7 @@ async fn each_revocation_ends_its_sessions_and_no_others() {
 
 #[tokio::test(start_paused = true)]
 async fn domain_suspension_ends_sessions_and_a_login_in_progress() {
-    let scene = Scene::new(LEVEL_REVOCATIONS).await;
+    let scene = Scene::new(Feature::Revocations.level()).await;
     let cluster = &scene.node.cluster;
     let log_in = || {
         let context = LoginContext {
@@ -280,7 +280,7 @@ async fn domain_suspension_ends_sessions_and_a_login_in_progress() {
 
 #[tokio::test(start_paused = true)]
 async fn login_with_the_new_password_survives_the_change() {
-    let mut scene = Scene::new(LEVEL_REVOCATIONS).await;
+    let mut scene = Scene::new(Feature::Revocations.level()).await;
     scene.set_password("newer").await;
     scene.connect("new", "newer").await;
     sleep(REVOCATION_DELAY_MAX).await;
@@ -291,7 +291,7 @@ async fn login_with_the_new_password_survives_the_change() {
 async fn cut_off_node_keeps_its_sessions_and_catches_up() {
     // With the second count, the entry of the change is overwritten before the node reads it.
     for later_entries in [0, REVOCATIONS_KEPT] {
-        let scene = Scene::new(LEVEL_REVOCATIONS).await;
+        let scene = Scene::new(Feature::Revocations.level()).await;
         scene.node.cluster.set_reachable(false);
         scene.set_password("newer").await;
         let bystander = add_account(&scene).await;
@@ -326,7 +326,7 @@ async fn add_account(scene: &Scene) -> AccountId {
 
 #[tokio::test(start_paused = true)]
 async fn idle_sessions_cost_no_reads() {
-    let scene = Scene::new(LEVEL_REVOCATIONS).await;
+    let scene = Scene::new(Feature::Revocations.level()).await;
     scene.directory.queries.store(0, Ordering::Relaxed);
     sleep(20 * POLL_INTERVAL).await;
     let queries = scene.directory.queries.load(Ordering::Relaxed);
@@ -335,7 +335,7 @@ async fn idle_sessions_cost_no_reads() {
 
 #[tokio::test(start_paused = true)]
 async fn token_session_ends_when_sessions_are_revoked() {
-    let scene = Scene::new(LEVEL_REVOCATIONS).await;
+    let scene = Scene::new(Feature::Revocations.level()).await;
     // The session of a token is one without a password.
     scene.connections[0].1.set_password(None);
     assert_eq!(scene.survivors().await, ALL);

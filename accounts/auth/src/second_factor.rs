@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, SharedTables, StoreError,
-    meta::{LEVEL_APP_PASSWORDS, SecondFactor, TotpKey, meta_command, meta_query},
+    meta::{SecondFactor, TotpKey, meta_command, meta_query},
     shared_state::{Codec, Table},
     table_ids::SECOND_FACTOR_CODES,
 };
-use mailrook_types::{AccountId, Address, Timestamp};
+use mailrook_types::{AccountId, Address, Feature, Timestamp};
 
 use crate::{AccountChangeError, CredentialRefusal, directory_reads::feature_level, totp};
 
@@ -79,8 +79,10 @@ pub async fn has_second_factor(
     directory: &dyn AccountDirectory,
     account: AccountId,
 ) -> Result<bool, StoreError> {
-    Ok(feature_level(directory).await? >= LEVEL_APP_PASSWORDS
-        && second_factor(directory, account).await?.is_some())
+    Ok(
+        feature_level(directory).await? >= Feature::AppPasswords.level()
+            && second_factor(directory, account).await?.is_some(),
+    )
 }
 
 /// Disables an account's second factor, for example after the user has lost both phone and recovery
@@ -255,13 +257,9 @@ pub(crate) async fn require_level(
     directory: &dyn AccountDirectory,
 ) -> Result<(), AccountChangeError> {
     let level = feature_level(directory).await?;
-    if level >= LEVEL_APP_PASSWORDS {
-        return Ok(());
-    }
-    Err(AccountChangeError::Refused(format!(
-        "app passwords and second factors need feature level {LEVEL_APP_PASSWORDS}, and the \
-         cluster is at {level}: upgrade all nodes, then run `mailrook cluster upgrade`"
-    )))
+    Feature::AppPasswords
+        .require(level)
+        .map_err(|disabled| AccountChangeError::Refused(disabled.to_string()))
 }
 
 fn new_recovery_codes() -> Result<Vec<String>, getrandom::Error> {

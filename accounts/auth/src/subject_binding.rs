@@ -15,12 +15,12 @@ use mailrook_config::OauthConfig;
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{
-        LEVEL_ACCESS, MetaRefusal, POLICY_CHANGES_MAX, PolicyChange, PolicyKey, PolicyKind,
-        PolicySelection, PolicySubject,
+        MetaRefusal, POLICY_CHANGES_MAX, PolicyChange, PolicyKey, PolicyKind, PolicySelection,
+        PolicySubject,
     },
     policies::{self, Policy, Stored},
 };
-use mailrook_types::AccountId;
+use mailrook_types::{AccountId, Feature};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -190,7 +190,7 @@ impl SubjectBinding {
 }
 
 /// Checks a token's subject against the account's binding, and binds it at its first login. Below
-/// [`LEVEL_ACCESS`], nothing is bound.
+/// [`Feature::SubjectBindings`], nothing is bound.
 pub(crate) async fn check_subject(
     directory: &dyn AccountDirectory,
     account: AccountId,
@@ -209,7 +209,7 @@ pub(crate) async fn check_subject(
         if has_seen_tombstone && new.must_be_unused {
             return Ok(Err(BindingRefusal::UsedSubject(new.subject.to_owned())));
         }
-        if feature_level(directory).await? < LEVEL_ACCESS {
+        if feature_level(directory).await? < Feature::SubjectBindings.level() {
             return Ok(Ok(()));
         }
         let tombstone = tombstone_key(new.subject, oauth);

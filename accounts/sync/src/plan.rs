@@ -144,7 +144,7 @@ pub(crate) fn plan(state: &DirectoryState, snapshot: &Snapshot, options: &SyncOp
     let Some(harm) = harm.filter(|_| options.is_guarded()) else {
         return complete;
     };
-    let mut rest = match state.has_access_level {
+    let mut rest = match state.has_extended_sync {
         true => plan_around(state, snapshot, options, Some(&harm)).0,
         // Older nodes report a stopped sync as one that has changed nothing.
         false => Plan {

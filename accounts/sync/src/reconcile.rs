@@ -4,7 +4,8 @@ use std::collections::HashSet;
 
 use mailrook_auth::store_ldap_login_names;
 use mailrook_ldap::{EntryId, Snapshot, UserSource};
-use mailrook_store_api::{AccountDirectory, SharedTables, meta::LEVEL_ACCESS};
+use mailrook_store_api::{AccountDirectory, SharedTables};
+use mailrook_types::Feature;
 
 use crate::{
     Outcome, Problem, Progress, RenameServices, SyncOptions, SyncReport,
@@ -140,7 +141,7 @@ async fn prepare(
             snapshot.server
         )));
     }
-    state.has_access_level = renames.has_feature_level(LEVEL_ACCESS).await?;
+    state.has_extended_sync = renames.has_feature(Feature::ExtendedLdapSync).await?;
     // A leaver often loses an attribute that `user_filter` requires, and must not be held back.
     let unlisted = unlisted_entries(&state, &snapshot);
     if !unlisted.is_empty() {

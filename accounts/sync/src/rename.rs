@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::future::try_join_all;
 use mailrook_store_api::{Mailstore, RevokedDomainAccess, StoreError, StoreFuture};
-use mailrook_types::AccountId;
+use mailrook_types::{AccountId, Feature};
 
 /// Number of accounts whose shares are revoked concurrently.
 const CONCURRENCY: usize = 16;
@@ -35,8 +35,8 @@ impl RenameServices {
         RenameServices::new(mailstore, || Box::pin(async { Ok(Vec::new()) }))
     }
 
-    pub(crate) async fn has_feature_level(&self, level: u32) -> Result<bool, StoreError> {
-        self.mailstore.has_feature_level(level).await
+    pub(crate) async fn has_feature(&self, feature: Feature) -> Result<bool, StoreError> {
+        self.mailstore.has_feature(feature).await
     }
 
     pub(crate) async fn migrating(&self) -> Result<Vec<AccountId>, StoreError> {

@@ -6,12 +6,12 @@ use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
     disablement::{DisabledBy, Disablement},
     meta::{
-        AccountRecord, DomainRecord, LEVEL_TRANSACTIONS, PolicyKind, PolicySelection,
-        PolicySubject, SETTING_TRANSACTION_EPOCH, meta_list, meta_query, transaction_epoch,
+        AccountRecord, DomainRecord, PolicyKind, PolicySelection, PolicySubject,
+        SETTING_TRANSACTION_EPOCH, meta_list, meta_query, transaction_epoch,
     },
     policies::{self, Policy, Stored},
 };
-use mailrook_types::{AccountId, Address, Domain};
+use mailrook_types::{AccountId, Address, Domain, Feature};
 
 use crate::{Link, Outcome};
 
@@ -42,8 +42,8 @@ pub(crate) struct DirectoryState {
     pub(crate) restrictions: HashMap<Address, Restriction>,
     /// IDs of the disabled entries that the snapshot lacks. The caller of `read` sets them.
     pub(crate) disabled_outside_filter: HashSet<String>,
-    /// True if the cluster is at `LEVEL_ACCESS`. The caller of `read` sets it.
-    pub(crate) has_access_level: bool,
+    /// True if the cluster has `Feature::ExtendedLdapSync`. The caller of `read` sets it.
+    pub(crate) has_extended_sync: bool,
 }
 
 /// Values of the records that restrict an alias's senders, by the target of their key.
@@ -80,12 +80,9 @@ impl Account {
 /// before everything that the plan depends on.
 pub(crate) async fn read_epoch(directory: &dyn AccountDirectory) -> Result<u64, Outcome> {
     let settings = directory.read(meta_query::cluster_settings()).await?;
-    if settings.feature_level < LEVEL_TRANSACTIONS {
-        return Err(Outcome::Failed(format!(
-            "the LDAP sync needs feature level {LEVEL_TRANSACTIONS}, which the cluster has once all \
-             nodes run this version"
-        )));
-    }
+    Feature::Transactions
+        .require(settings.feature_level)
+        .map_err(|disabled| Outcome::Failed(disabled.to_string()))?;
     let setting = directory.setting(SETTING_TRANSACTION_EPOCH).await?;
     Ok(transaction_epoch(setting))
 }
@@ -139,7 +136,8 @@ impl DirectoryState {
         link.is_group.then_some(link.id.as_str())
     }
 
-    /// Returns the IDs of the entries whose accounts were disabled below `LEVEL_ACCESS`.
+    /// Returns the IDs of the entries whose accounts were disabled below
+    /// `Feature::ExtendedLdapSync`.
     pub(crate) fn entries_disabled_without_record(&self) -> HashSet<&str> {
         let is_unrecorded = |account: &&Account| {
             !account.record.enabled && !self.disablements.contains_key(&account.record.id)

@@ -5,10 +5,10 @@ use std::collections::{BTreeSet, HashMap};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, SharedTables,
     display_name::DisplayName,
-    meta::{DirectoryEdit, LEVEL_ACCESS, PolicySubject, meta_query},
+    meta::{DirectoryEdit, PolicySubject, meta_query},
     policies,
 };
-use mailrook_types::Address;
+use mailrook_types::{Address, Feature};
 
 use crate::{
     ChangeKind, Link, Outcome, Problem, Progress, Selection, SyncReport,
@@ -30,7 +30,7 @@ pub async fn unlink(
         let epoch = read_epoch(directory).await?;
         let mut state = DirectoryState::read(directory).await?;
         let settings = directory.read(meta_query::cluster_settings()).await?;
-        state.has_access_level = settings.feature_level >= LEVEL_ACCESS;
+        state.has_extended_sync = settings.feature_level >= Feature::ExtendedLdapSync.level();
         let steps = match selection {
             Selection::None => Vec::new(),
             Selection::All => unlink_all(&state),
@@ -113,7 +113,7 @@ fn unlink_account(state: &DirectoryState, account: &Account) -> Step {
     let mut step = remove_link(PolicySubject::Account(record.id), &record.address);
     let link = account.link.as_ref();
     let name = link.and_then(|link| DisplayName::sanitize(link.value.name.as_deref()?));
-    if state.has_access_level && name.is_some() {
+    if state.has_extended_sync && name.is_some() {
         let change = DisplayName::change(record.id, name.as_ref());
         step.edits.push(DirectoryEdit::ChangePolicy(change));
     }

@@ -12,23 +12,23 @@ use mailrook_admin_api::{
 use mailrook_admin_server::{AdminError, ClusterHost, fetch_auto_rebalance, find_node};
 use mailrook_cluster::Node;
 use mailrook_control::{
-    ClusterState, LEVEL_CA_ROTATION, LEVEL_LOST_NODES, LEVEL_SLOT_MOVES, NodeCredentialStore,
-    PeerAdmission, begin_ca_rotation, cluster_trust, compare_replicas, describe_slot_moves,
-    fetch_cluster_state, fetch_credential_statuses, fetch_leader_preference, highest_common_level,
+    ClusterState, NodeCredentialStore, PeerAdmission, begin_ca_rotation, cluster_trust,
+    compare_replicas, describe_slot_moves, fetch_cluster_state, fetch_credential_statuses,
+    fetch_leader_preference,
 };
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
     meta::{NodeRecord, meta_command, meta_query},
 };
 use mailrook_transport::{ClusterCertificate, ClusterNetwork, JoinToken, LinkRoute};
-use mailrook_types::{NodeId, Timestamp};
+use mailrook_types::{Feature, NodeId, Timestamp};
 use murder_proxy::ClientDrain;
 
 use crate::{
     ClusterPeers, NodeFaults, ScrubService,
     cluster_status::{names, status, verified_shard},
     faults::fetch_faults,
-    refusals::{check_replaceable, needs_level, nothing_to_raise},
+    refusals::check_replaceable,
 };
 
 /// Timeout for the cluster CA to appear; a newly started node creates it within a second.
@@ -117,7 +117,7 @@ impl ClusterAdministration {
 
     async fn remove_lost(&self, name: &str, force: bool) -> Result<(), AdminError> {
         let view = self.view().await?;
-        needs_level(&view, LEVEL_LOST_NODES, "node replace")?;
+        Feature::LostNodes.require(view.settings.feature_level)?;
         let members = view.nodes.iter().filter(|node| node.is_member());
         let record = find_node(members, |node| &node.name, name)?;
         check_replaceable(&view, record, self.reached_by(record.id), force)?;
@@ -128,21 +128,11 @@ impl ClusterAdministration {
 
     async fn begin_rotation(&self) -> Result<(), AdminError> {
         let view = self.view().await?;
-        needs_level(&view, LEVEL_CA_ROTATION, "cluster rotate-ca")?;
+        Feature::CaRotation.require(view.settings.feature_level)?;
         match begin_ca_rotation(&*self.directory, self.node.cluster_id()).await {
             Err(StoreError::Unacceptable(why)) => Err(AdminError::Refused(why)),
             other => Ok(other?),
         }
-    }
-
-    async fn raise_level(&self) -> Result<u32, AdminError> {
-        let view = self.view().await?;
-        let Some(to) = highest_common_level(&view) else {
-            return Err(nothing_to_raise(&view));
-        };
-        let raise = meta_command::raise_feature_level(to);
-        self.directory.write(raise).await??;
-        Ok(to)
     }
 
     async fn look(&self) -> Result<ClusterStatus, StoreError> {
@@ -164,7 +154,7 @@ impl ClusterAdministration {
             node.clock_ahead_ms = self.introductions.clock_offset_ms(NodeId(node.id));
         }
         self.add_client_drains(&mut status).await?;
-        if view.settings.feature_level >= LEVEL_SLOT_MOVES {
+        if view.settings.feature_level >= Feature::SlotMoves.level() {
             let slots = describe_slot_moves(&*self.looking, &view.shards_with_accounts).await?;
             status.healing.extend(slots);
         }
@@ -230,9 +220,5 @@ impl ClusterHost for ClusterAdministration {
 
     fn rotate_ca(&self) -> BoxFuture<'_, Result<(), AdminError>> {
         self.begin_rotation().boxed()
-    }
-
-    fn upgrade(&self) -> BoxFuture<'_, Result<u32, AdminError>> {
-        self.raise_level().boxed()
     }
 }

@@ -23,11 +23,11 @@ use mailrook_mailbox::{
 };
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
-    meta::{AccountMove, AccountMoveState, LEVEL_ACCOUNT_MOVES, meta_list, meta_query},
+    meta::{AccountMove, AccountMoveState, meta_list, meta_query},
 };
 use mailrook_store_client::StoreClient;
 use mailrook_transport::NODE_STOPPING;
-use mailrook_types::{NodeId, ShardId, Timestamp};
+use mailrook_types::{Feature, NodeId, ShardId, Timestamp};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::LocalNode;
@@ -302,7 +302,7 @@ pub async fn erase_deleted(
 
 async fn pending_moves(directory: &dyn AccountDirectory) -> Result<Vec<AccountMove>, StoreError> {
     let settings = directory.read(meta_query::cluster_settings()).await?;
-    if settings.feature_level < LEVEL_ACCOUNT_MOVES {
+    if settings.feature_level < Feature::AccountMoves.level() {
         return Ok(Vec::new());
     }
     directory.list(meta_list::account_moves(true)).all().await

@@ -8,30 +8,13 @@ use mailrook_placement::groups_unwritable_without;
 use mailrook_store_api::meta::NodeRecord;
 use mailrook_types::{NodeId, ShardId};
 
-/// Fails unless the cluster is at least at feature level `level`.
-///
-/// # Errors
-/// Returns a refusal that names the command `what`.
-pub fn needs_level(view: &ClusterState, level: u32, what: &str) -> Result<(), AdminError> {
-    let now = view.settings.feature_level;
-    if now >= level {
-        return Ok(());
-    }
-    let text = format!(
-        "`mailrook {what}` needs feature level {level}, but the cluster is at {now}: once every \
-         node runs a version that supports it, run `mailrook cluster upgrade`"
-    );
-    Err(AdminError::Refused(text))
-}
-
 /// Explains why the feature level cannot be raised.
-pub fn nothing_to_raise(view: &ClusterState) -> AdminError {
-    let level = view.settings.feature_level;
-    let members = view.nodes.iter().filter(|node| node.is_member());
+pub fn nothing_to_raise(level: u32, nodes: &[NodeRecord]) -> AdminError {
+    let members = nodes.iter().filter(|node| node.is_member());
     let highest = members.clone().map(|node| node.levels.highest).max();
     if highest.is_none_or(|highest| highest <= level) {
         let text =
-            format!("the cluster is at feature level {level}, the highest that its nodes support");
+            format!("the feature level is already {level}, the highest that this version supports");
         return AdminError::Refused(text);
     }
     let behind = members.filter(|node| node.levels.highest <= level);

@@ -18,10 +18,10 @@ use mailrook_store_api::{
     domain_controls::{DomainLimits, domain_limits},
     meta::{
         AccountHome, AccountRecord, Credential, DomainAliasRefusal, ExternalHome, ForeignPassword,
-        LEVEL_FOREIGN_PASSWORDS, LoginTarget, MetaCommand, MetaRefusal, NewAccount, PolicySubject,
-        meta_query,
+        LoginTarget, MetaCommand, MetaRefusal, NewAccount, PolicySubject, meta_query,
     },
 };
+use mailrook_types::Feature;
 
 use super::{
     operator::Operator,
@@ -47,12 +47,7 @@ impl RequestHandler {
     ) -> AdminResult {
         check_import_size(&accounts)?;
         let cluster = self.directory.read(meta_query::cluster_settings()).await?;
-        if cluster.feature_level < LEVEL_FOREIGN_PASSWORDS {
-            return Err(AdminError::Refused(format!(
-                "importing accounts needs feature level {LEVEL_FOREIGN_PASSWORDS}, which the \
-                 cluster has once all nodes run this version"
-            )));
-        }
+        Feature::ForeignPasswords.require(cluster.feature_level)?;
         // Under a limit, earlier rows get the places that are left.
         let mut concurrency = CONCURRENCY;
         let domains = BTreeSet::from_iter(accounts.iter().map(|of| of.address.domain.clone()));

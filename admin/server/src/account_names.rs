@@ -5,10 +5,10 @@ use mailrook_store_api::{
     DirectoryCalls,
     display_name::DisplayName,
     domain_controls::is_suspended,
-    meta::{AccountRecord, LEVEL_ACCESS, meta_query},
+    meta::{AccountRecord, meta_query},
     policies,
 };
-use mailrook_types::{AccountId, Address};
+use mailrook_types::{AccountId, Address, Feature};
 
 use crate::request_handler::{AdminError, AdminResult, RequestHandler, account_info};
 
@@ -38,12 +38,7 @@ impl RequestHandler {
     pub(crate) async fn set_display_name(&self, address: &Address, text: &str) -> AdminResult {
         let name = DisplayName::parse(text).map_err(|why| AdminError::Invalid(why.to_string()))?;
         let record = self.known_account(address).await?;
-        if !self.stores_display_names().await? {
-            return Err(AdminError::Refused(format!(
-                "display names require feature level {LEVEL_ACCESS}: upgrade every node, then run \
-                 `mailrook cluster upgrade`"
-            )));
-        }
+        self.mailstore.require(Feature::DisplayNames).await??;
         let current = DisplayName::read(&*self.directory, record.id).await?;
         if current.is_some_and(|current| current.is_from_ldap) {
             return Err(AdminError::Refused(format!(
@@ -71,8 +66,8 @@ impl RequestHandler {
         let Some(name) = DisplayName::sanitize(&without_colour_codes(text)) else {
             return Ok(());
         };
-        if !self.stores_display_names().await? {
-            let note = format!("the name is not imported below feature level {LEVEL_ACCESS}");
+        if let Err(disabled) = self.mailstore.require(Feature::DisplayNames).await? {
+            let note = format!("the name is not imported: {disabled}");
             outcome.notes.push(note);
             return Ok(());
         }
@@ -96,10 +91,6 @@ impl RequestHandler {
             outcome.notes.push(format!("the name was adjusted: {why}"));
         }
         Ok(())
-    }
-
-    async fn stores_display_names(&self) -> Result<bool, AdminError> {
-        Ok(self.mailstore.has_feature_level(LEVEL_ACCESS).await?)
     }
 
     async fn store_display_name(

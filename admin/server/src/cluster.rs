@@ -9,11 +9,11 @@ use mailrook_admin_api::{
 use mailrook_store_api::{
     DirectoryCalls,
     meta::{
-        ClusterSettings, LEVEL_SITES, MetaCommand, NodeRecord, NodeState, SETTING_PREFERRED_ZONE,
-        meta_query,
+        ClusterSettings, MetaCommand, NodeRecord, NodeState, SETTING_PREFERRED_ZONE, meta_query,
     },
+    shared_state::{Codec, Setting},
 };
-use mailrook_types::{SHARDS_MAX, ShardId, Timestamp};
+use mailrook_types::{Feature, SHARDS_MAX, ShardId, Timestamp};
 use murder_proxy::ClientDrain;
 
 use super::{
@@ -25,8 +25,25 @@ use super::{
 /// Maximum number of nodes searched when resolving a name.
 const NODES_MAX: u32 = 1000;
 
+/// Delay before the feature level rises. It is no configuration key, because the previous version
+/// would reject that key after a downgrade.
+pub const UPGRADE_AFTER_MS: Setting<u64> = Setting::new("upgrade-after-ms", Codec::JSON);
+
 impl RequestHandler {
     pub(super) async fn handle_cluster(&self, request: AdminRequest) -> AdminResult {
+        // A standalone server has this setting too.
+        if let AdminRequest::ClusterSet {
+            copies: None,
+            heal_after_ms: None,
+            shards: None,
+            preferred_zone: None,
+            auto_rebalance_bytes_per_second: None,
+            upgrade_after_ms: Some(ms),
+        } = request
+        {
+            UPGRADE_AFTER_MS.put(&*self.directory, Some(&ms)).await?;
+            return Ok(DONE);
+        }
         let cluster = self.host.cluster().ok_or_else(alone)?;
         match request {
             AdminRequest::NodeToken { lifetime_seconds } => {
@@ -95,15 +112,13 @@ impl RequestHandler {
                 cluster.rotate_ca().await?;
                 Ok(DONE)
             }
-            AdminRequest::ClusterUpgrade => Ok(AdminReply::Level {
-                feature_level: cluster.upgrade().await?,
-            }),
             AdminRequest::ClusterSet {
                 copies,
                 heal_after_ms,
                 shards,
                 preferred_zone,
                 auto_rebalance_bytes_per_second: rate,
+                upgrade_after_ms,
             } => {
                 let asked = ClusterSettingsChange {
                     copies,
@@ -116,7 +131,7 @@ impl RequestHandler {
                 asked.check(&now)?;
                 let preferred_zone = preferred_zone.map(|zone| preferred_zone_command(&now, zone));
                 if rate.is_some_and(|rate| rate > 0) {
-                    require_sites_level(&now, "--auto-rebalance")?;
+                    Feature::AutoRebalance.require(now.feature_level)?;
                 }
                 let commands = [
                     copies.map(MetaCommand::SetCopies),
@@ -127,6 +142,9 @@ impl RequestHandler {
                 let rebalancing = rate.map(auto_rebalance_commands).unwrap_or_default();
                 for command in commands.into_iter().flatten().chain(rebalancing) {
                     self.change(command).await?;
+                }
+                if let Some(ms) = upgrade_after_ms {
+                    UPGRADE_AFTER_MS.put(&*self.directory, Some(&ms)).await?;
                 }
                 Ok(DONE)
             }
@@ -215,23 +233,13 @@ fn with_loss_warning(done: AdminReply, status: &ClusterStatus, name: &str) -> Ad
     }
 }
 
-fn require_sites_level(now: &ClusterStatus, option: &str) -> Result<(), AdminError> {
-    if now.feature_level >= LEVEL_SITES {
-        return Ok(());
-    }
-    Err(AdminError::Refused(format!(
-        "{option} needs feature level {LEVEL_SITES}, and the cluster is at {}: upgrade every node, then run `mailrook cluster upgrade`",
-        now.feature_level
-    )))
-}
-
 /// Builds the command that sets the preferred zone for leaders, or clears it if `zone` is empty.
 fn preferred_zone_command(now: &ClusterStatus, zone: String) -> Result<MetaCommand, AdminError> {
     let name = SETTING_PREFERRED_ZONE.to_owned();
     if zone.is_empty() {
         return Ok(MetaCommand::PutSetting { name, value: None });
     }
-    require_sites_level(now, "--preferred-zone")?;
+    Feature::PreferredZone.require(now.feature_level)?;
     let zones = now.zones_for_leaders();
     if !zones.contains(&zone.as_str()) {
         let choice = match zones.is_empty() {
@@ -399,7 +407,7 @@ mod tests {
                 .map_or_else(|error| error.to_string(), |_| "ok".to_owned())
         };
         assert!(said(&now, "east").contains("needs feature level 13"));
-        now.feature_level = LEVEL_SITES;
+        now.feature_level = Feature::PreferredZone.level();
         assert_eq!([said(&now, "east"), said(&now, "")], ["ok", "ok"]);
         for zone in ["far", "East"] {
             let refusal = said(&now, zone);

@@ -8,14 +8,13 @@ use mailrook_store_api::{
     DirectoryCalls, SHARING_OWNERS_MAX,
     delegation::{SendAs, Share, acl_group_key, address_of, grant_key},
     meta::{
-        LEVEL_POLICIES, MetaCommand, MetaRefusal, NewAccount, POLICY_CHANGES_MAX, PolicyChange,
-        PolicyKey, PolicyKind, PolicyRecord, PolicySelection, PolicySubject, SENDERS_MAX,
-        meta_list,
+        MetaCommand, MetaRefusal, NewAccount, POLICY_CHANGES_MAX, PolicyChange, PolicyKey,
+        PolicyKind, PolicyRecord, PolicySelection, PolicySubject, SENDERS_MAX, meta_list,
     },
     policies::{self, Stored},
     shard::AclGrantee,
 };
-use mailrook_types::{AccountId, Address, Rights, RightsUpdate};
+use mailrook_types::{AccountId, Address, Feature, Rights, RightsUpdate};
 
 use super::{
     operator::Operator,
@@ -54,7 +53,7 @@ impl RequestHandler {
         request: DelegationRequest,
     ) -> AdminResult {
         if request.is_audited() {
-            self.require_delegation().await?;
+            self.mailstore.require(Feature::Delegation).await??;
         }
         let reply = match request {
             DelegationRequest::SendAsAdd { grantee, address } => {
@@ -98,7 +97,7 @@ impl RequestHandler {
         with: &Address,
         rights: Rights,
     ) -> Result<bool, AdminError> {
-        self.require_delegation().await?;
+        self.mailstore.require(Feature::Delegation).await??;
         let reply = self.share_whole(owner, with, rights).await?;
         Ok(!reply.added.is_empty())
     }
@@ -109,7 +108,7 @@ impl RequestHandler {
         owner: AccountId,
         group: &Party,
     ) -> Result<AclGrantee, AdminError> {
-        self.require_delegation().await?;
+        self.mailstore.require(Feature::Delegation).await??;
         let key = acl_group_key(owner, &group.subject);
         self.require_grant_room(&key, group).await?;
         let id = getrandom::u64().map_err(|error| AdminError::Internal(error.to_string()))?;
@@ -439,17 +438,6 @@ impl RequestHandler {
         Err(AdminError::Refused(format!(
             "{} has already been granted {limit} {what}, which is the limit",
             grantee.address
-        )))
-    }
-
-    /// Fails unless the cluster's feature level supports delegation.
-    async fn require_delegation(&self) -> Result<(), AdminError> {
-        if self.mailstore.has_feature_level(LEVEL_POLICIES).await? {
-            return Ok(());
-        }
-        Err(AdminError::Refused(format!(
-            "delegation requires feature level {LEVEL_POLICIES}: upgrade every node, then run \
-             `mailrook cluster upgrade`"
         )))
     }
 }

@@ -9,10 +9,10 @@ use mailrook_admin_api::{DisablingAuthority, RESTORE_STAGING_PREFIX};
 use mailrook_store_api::{
     disablement::{DisabledBy, Disablement},
     domain_controls::is_suspended,
-    meta::{AccountRecord, LEVEL_ACCESS, MetaCommand, MetaRefusal, PolicyChange},
+    meta::{AccountRecord, MetaCommand, MetaRefusal, PolicyChange},
     policies,
 };
-use mailrook_types::{AccountId, Address};
+use mailrook_types::{AccountId, Address, Feature};
 
 use crate::{
     operator::Operator,
@@ -58,7 +58,7 @@ impl RequestHandler {
     /// the caller is limited to some domains.
     pub(crate) async fn enable_account(&self, by: Operator<'_>, address: &Address) -> AdminResult {
         let record = self.known_account(address).await?;
-        if !self.mailstore.has_feature_level(LEVEL_ACCESS).await? {
+        if !self.mailstore.has_feature(Feature::Disablement).await? {
             return self.change(set_enabled(&record, true)).await;
         }
         let stored = Disablement::fetch(&*self.directory, record.id).await?;
@@ -191,7 +191,7 @@ impl RequestHandler {
         after: &(dyn Fn(&AccountRecord, Option<Disablement>) -> Option<Disablement> + Sync),
     ) -> Result<bool, AdminError> {
         let directory = &*self.directory;
-        if !self.mailstore.has_feature_level(LEVEL_ACCESS).await? {
+        if !self.mailstore.has_feature(Feature::Disablement).await? {
             return Ok(false);
         }
         for _ in 0..ATTEMPTS_MAX {

@@ -15,11 +15,11 @@ use mailrook_admin_api::{
 use mailrook_store_api::{
     DirectoryCalls,
     domain_controls::{DomainLimits, DomainSuspension, domain_limits, domain_suspension},
-    meta::{DomainAliasRefusal, DomainRecord, LEVEL_ACCESS, MetaRefusal, PolicySubject, meta_list},
+    meta::{DomainAliasRefusal, DomainRecord, MetaRefusal, PolicySubject, meta_list},
     policies,
     quota::QuotaDefaults,
 };
-use mailrook_types::{Domain, Timestamp};
+use mailrook_types::{Domain, Feature, Timestamp};
 
 use crate::{
     quota::{ShardTask, edited, run_on_shards},
@@ -46,7 +46,7 @@ impl RequestHandler {
                 accounts,
                 storage_bytes,
             } => {
-                self.require_hosting_level("a limit on a domain").await?;
+                self.mailstore.require(Feature::DomainLimits).await??;
                 let edit = move |old: DomainLimits| DomainLimits {
                     accounts: edited(old.accounts, accounts, true),
                     storage_bytes: edited(old.storage_bytes, storage_bytes, true),
@@ -114,17 +114,6 @@ impl RequestHandler {
         Ok(Some(free))
     }
 
-    /// Refuses a setting that nodes of the previous release would ignore.
-    pub(crate) async fn require_hosting_level(&self, setting: &str) -> Result<(), AdminError> {
-        if !self.mailstore.has_feature_level(LEVEL_ACCESS).await? {
-            return Err(AdminError::Refused(format!(
-                "{setting} needs feature level {LEVEL_ACCESS}: upgrade every node, then run \
-                 `mailrook cluster upgrade`"
-            )));
-        }
-        Ok(())
-    }
-
     /// Suspends a domain. A repeated request keeps the start and, unless it has one, the reason.
     async fn suspend_domain(
         &self,
@@ -137,7 +126,7 @@ impl RequestHandler {
                 "the reason must be one line of at most {REASON_CHARS_MAX} characters"
             )));
         }
-        self.require_hosting_level("suspending a domain").await?;
+        self.mailstore.require(Feature::DomainSuspension).await??;
         let (directory, domain) = (&*self.directory, self.hosted_domain(domain).await?);
         let before = domain_suspension(directory, &domain).await?;
         let mut suspension = before.unwrap_or_else(|| DomainSuspension {

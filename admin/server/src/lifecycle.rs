@@ -10,8 +10,8 @@ mod references;
 mod unfinished_renames;
 
 use mailrook_admin_api::{AdminReply, DomainAliasChange, LifecycleReply, LifecycleRequest};
-use mailrook_store_api::meta::{DomainRecord, LEVEL_DOMAIN_ALIASES, MetaCommand, MetaRefusal};
-use mailrook_types::{Address, Domain};
+use mailrook_store_api::meta::{DomainRecord, MetaCommand, MetaRefusal};
+use mailrook_types::{Address, Domain, Feature};
 
 #[cfg(test)]
 pub(crate) use self::unfinished_renames::RENAMES;
@@ -96,7 +96,7 @@ impl RequestHandler {
     }
 
     async fn rename_with_alias(&self, from: Address, to: Address, keep: bool) -> AdminResult {
-        let level = self.mailstore.has_feature_level(LEVEL_DOMAIN_ALIASES);
+        let level = self.mailstore.has_feature(Feature::DomainAliases);
         if level.await? {
             let command = |from, to| MetaCommand::RenameAccountWithAlias {
                 from,
@@ -153,20 +153,8 @@ impl RequestHandler {
 
     /// Looks up a local domain, in a cluster that supports alias domains.
     async fn require_domain_record(&self, domain: &Domain) -> Result<DomainRecord, AdminError> {
-        self.require_lifecycle_level("alias domains and `domain rename` need")
-            .await?;
+        self.mailstore.require(Feature::DomainAliases).await??;
         let record = self.directory.domain_record(domain).await?;
         record.ok_or_else(|| MetaRefusal::NoSuchDomain(domain.clone()).into())
-    }
-
-    async fn require_lifecycle_level(&self, subject_needs: &str) -> Result<(), AdminError> {
-        let level = self.mailstore.has_feature_level(LEVEL_DOMAIN_ALIASES);
-        match level.await? {
-            true => Ok(()),
-            false => Err(AdminError::Refused(format!(
-                "{subject_needs} feature level {LEVEL_DOMAIN_ALIASES}, which the cluster has once all \
-                 nodes run this version"
-            ))),
-        }
     }
 }

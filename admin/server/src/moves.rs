@@ -10,11 +10,11 @@ use mailrook_admin_api::{
 use mailrook_store_api::{
     DirectoryCalls,
     meta::{
-        AccountMove, AccountMoveState, AccountRecord, LEVEL_ACCOUNT_MOVES, MOVES_PER_COMMAND_MAX,
-        MetaCommand, SETTING_MOVE_RATE, SETTING_MOVES_PAUSED, meta_command, meta_query,
+        AccountMove, AccountMoveState, AccountRecord, MOVES_PER_COMMAND_MAX, MetaCommand,
+        SETTING_MOVE_RATE, SETTING_MOVES_PAUSED, meta_command, meta_query,
     },
 };
-use mailrook_types::{AccountId, Address, ShardId};
+use mailrook_types::{AccountId, Address, Feature, ShardId};
 
 use super::{
     account_pins::PlacedBy,
@@ -115,14 +115,7 @@ impl RequestHandler {
     /// Fails unless the cluster's feature level supports account moves.
     pub(super) async fn require_moves(&self) -> Result<ClusterStatus, AdminError> {
         let status = self.cluster_status().await?;
-        if status.feature_level < LEVEL_ACCOUNT_MOVES {
-            let now = status.feature_level;
-            let text = format!(
-                "moving accounts requires feature level {LEVEL_ACCOUNT_MOVES}, but the cluster is \
-                 at {now}: upgrade every node, then run `mailrook cluster upgrade`"
-            );
-            return Err(AdminError::Refused(text));
-        }
+        Feature::AccountMoves.require(status.feature_level)?;
         Ok(status)
     }
 

@@ -4,22 +4,17 @@ use mailrook_admin_api::{
     AdminReply, NamespaceInfo, NamespaceReply, NamespaceRequest, ScriptOwner,
 };
 use mailrook_store_api::{
-    meta::{LEVEL_ACCESS, PolicyChange, PolicyKey, PolicyKind, PolicySubject},
+    meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject},
     namespaces::{NamespaceIndex, NamespaceLayout, NamespacePolicy},
     policies,
 };
-use mailrook_types::MailboxName;
+use mailrook_types::{Feature, MailboxName};
 
 use crate::request_handler::{AdminError, AdminResult, RequestHandler};
 
 impl RequestHandler {
     pub(super) async fn handle_namespace(&self, request: NamespaceRequest) -> AdminResult {
-        if !self.mailstore.has_feature_level(LEVEL_ACCESS).await? {
-            return Err(AdminError::Refused(format!(
-                "namespaces require feature level {LEVEL_ACCESS}: upgrade every node, then run \
-                 `mailrook cluster upgrade`"
-            )));
-        }
+        self.mailstore.require(Feature::Namespaces).await??;
         let (changed, scope) = match request {
             NamespaceRequest::Set(setting) => {
                 let layout = parse_layout(&setting).map_err(AdminError::Invalid)?;

@@ -7,10 +7,10 @@ use std::{collections::HashSet, time::Duration};
 
 use mailrook_store_api::{
     DirectoryCalls, StoreError,
-    meta::{LEVEL_ACCESS, NodeState, PolicyKey, PolicyKind, PolicySubject, meta_list},
+    meta::{NodeState, PolicyKey, PolicyKind, PolicySubject, meta_list},
     policies::{self, Policy},
 };
-use mailrook_types::{Address, Domain};
+use mailrook_types::{Address, Domain, Feature};
 use serde::{Deserialize, Serialize};
 
 use crate::request_handler::{AdminError, RequestHandler};
@@ -52,7 +52,11 @@ impl RequestHandler {
     /// # Errors
     /// Fails if the directory is unavailable.
     pub async fn publish_site_addresses(&self) -> Result<(), AdminError> {
-        if !self.mailstore.has_known_feature_level(LEVEL_ACCESS).await? {
+        if !self
+            .mailstore
+            .has_known_feature(Feature::NodeAddresses)
+            .await?
+        {
             return Ok(());
         }
         let (directory, own) = (&*self.directory, self.host.site_addresses());

@@ -24,8 +24,9 @@ use mailrook_store_api::{
     },
     quota::finite,
 };
-use mailrook_types::{Address, Domain, SpecialUse, Timestamp, UnexpectedReply};
+use mailrook_types::{Address, Domain, FeatureDisabled, SpecialUse, Timestamp, UnexpectedReply};
 use thiserror::Error;
+use tokio::sync::Mutex;
 
 use super::{
     account_names::named_account_info,
@@ -89,6 +90,10 @@ pub trait ServerHost: Send + Sync + 'static {
     /// groups that were ahead.
     fn rewind_time(&self) -> BoxFuture<'_, Result<u32, AdminError>> {
         Box::pin(async { Ok(0) })
+    }
+    /// Raises the feature level to the highest that all nodes support, and returns it.
+    fn raise_feature_level(&self) -> BoxFuture<'_, Result<u32, AdminError>> {
+        Box::pin(async { Err(AdminError::Refused("this server has no store".to_owned())) })
     }
     /// Erases deleted mail from the files of all nodes.
     fn erase_deleted(&self, _no_wait: bool) -> BoxFuture<'_, Result<ErasureReport, AdminError>> {
@@ -161,8 +166,6 @@ pub trait ClusterHost: Send + Sync + 'static {
     fn replace(&self, name: String, force: bool) -> BoxFuture<'_, Result<(), AdminError>>;
     /// Starts a rotation of the cluster's CA.
     fn rotate_ca(&self) -> BoxFuture<'_, Result<(), AdminError>>;
-    /// Raises the feature level to the highest that all nodes support, and returns it.
-    fn upgrade(&self) -> BoxFuture<'_, Result<u32, AdminError>>;
 }
 
 /// Handler of all admin requests. Clones share the same state.
@@ -184,6 +187,9 @@ pub struct RequestHandler {
     pub sieve: SieveStore,
     /// Display names of all accounts, for lists and searches.
     pub display_names: Arc<DisplayNameCache>,
+    /// Serializes the read-modify-write of DKIM keys on this node. `replace_keys` detects a change
+    /// by another node; below feature level 14, it misses one within the round trip of its write.
+    pub dkim_lock: Arc<Mutex<()>>,
     /// The server process.
     pub host: Arc<dyn ServerHost>,
 }
@@ -222,6 +228,12 @@ impl From<StoreError> for AdminError {
 impl From<UnexpectedReply> for AdminError {
     fn from(error: UnexpectedReply) -> AdminError {
         AdminError::Internal(error.to_string())
+    }
+}
+
+impl From<FeatureDisabled> for AdminError {
+    fn from(disabled: FeatureDisabled) -> AdminError {
+        AdminError::Refused(disabled.to_string())
     }
 }
 
@@ -340,6 +352,9 @@ impl RequestHandler {
                 Ok(AdminReply::Noted { done: true, note })
             }
             AdminRequest::ClusterScrub => self.host.start_scrub().await.map(|()| DONE),
+            AdminRequest::ClusterUpgrade => Ok(AdminReply::Level {
+                feature_level: self.host.raise_feature_level().await?,
+            }),
             AdminRequest::ClusterRewindTime => {
                 let note = match self.host.rewind_time().await? {
                     0 => "No Raft log is ahead of the clock; nothing was changed.".to_owned(),

@@ -3,10 +3,10 @@
 use mailrook_admin_api::{AdminRequest, AdministratorReply, Finding, LifecycleRequest, Severity};
 use mailrook_store_api::{
     DirectoryCalls,
-    meta::{LEVEL_ACCESS, RecipientResolution, meta_list},
+    meta::{RecipientResolution, meta_list},
     site_domain::{SiteDomain, SiteDomainOrigin},
 };
-use mailrook_types::Domain;
+use mailrook_types::{Domain, Feature};
 
 use crate::request_handler::{AdminError, RequestHandler};
 
@@ -23,7 +23,7 @@ impl RequestHandler {
                         | LifecycleRequest::DomainRename { .. }
                 )
         );
-        if changes_domains && self.mailstore.has_feature_level(LEVEL_ACCESS).await? {
+        if changes_domains && self.mailstore.has_feature(Feature::SitePostmaster).await? {
             SiteDomain::record(&*self.directory).await?;
         }
         Ok(())
@@ -36,12 +36,7 @@ impl RequestHandler {
     ) -> Result<AdministratorReply, AdminError> {
         let mut changed = false;
         if let Some(domain) = domain {
-            if !self.mailstore.has_feature_level(LEVEL_ACCESS).await? {
-                return Err(AdminError::Refused(format!(
-                    "choosing the site's postmaster needs feature level {LEVEL_ACCESS}: upgrade all \
-                     nodes, then run `mailrook cluster upgrade`"
-                )));
-            }
+            self.mailstore.require(Feature::SitePostmaster).await??;
             changed = SiteDomain::choose(&*self.directory, &domain).await??;
         }
         let hostname = self.host.site_addresses().hostname;

@@ -3,8 +3,8 @@
 use mailrook_admin_api::{AdminReply, AdminRequest, SsoBindingInfo};
 use mailrook_auth::{SubjectBinding, revoke_sessions};
 use mailrook_oauth::SUBJECT_BYTES_MAX;
-use mailrook_store_api::{meta::LEVEL_ACCESS, policies};
-use mailrook_types::{AccountId, Address};
+use mailrook_store_api::policies;
+use mailrook_types::{AccountId, Address, Feature};
 
 use super::request_handler::{AdminError, AdminResult, RequestHandler, no_handler};
 
@@ -52,12 +52,7 @@ impl RequestHandler {
                  {SUBJECT_BYTES_MAX} bytes"
             )));
         }
-        if !self.mailstore.has_feature_level(LEVEL_ACCESS).await? {
-            return Err(AdminError::Refused(format!(
-                "binding accounts to subjects needs feature level {LEVEL_ACCESS}: upgrade all \
-                 nodes, then run `mailrook cluster upgrade`"
-            )));
-        }
+        self.mailstore.require(Feature::SubjectBindings).await??;
         let account = self.known_account(address).await?.id;
         let previous = self.sso_binding(account).await?;
         let key = SubjectBinding::key(account);

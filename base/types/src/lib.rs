@@ -9,6 +9,7 @@ mod address;
 mod address_pattern;
 mod call;
 mod date;
+pub mod feature;
 mod flags;
 mod ids;
 mod jwt_algorithm;
@@ -30,6 +31,7 @@ pub use address::{Address, AddressError, Domain, LocalPart, ReversePath};
 pub use address_pattern::{AddressPattern, RewriteTarget};
 pub use call::{Call, ReplyDecoder, UnexpectedReply};
 pub use date::Date;
+pub use feature::{Feature, FeatureDisabled};
 pub use flags::{FlagUpdate, Flags, Keyword, KeywordError, SystemFlags};
 pub use ids::{
     AccountId, BlobHash, MailboxId, MessageId, NodeId, SHARDS_MAX, ShardId, ThreadId, UploadId,

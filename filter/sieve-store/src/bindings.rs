@@ -6,9 +6,9 @@
 
 use mailrook_store_api::{
     StoreError,
-    shard::{LEVEL_CUSTODY, SieveChange, TargetBinding},
+    shard::{SieveChange, TargetBinding},
 };
-use mailrook_types::{AccountId, Address};
+use mailrook_types::{AccountId, Address, Feature};
 
 use crate::{Forwarding, SieveError, SieveStore};
 
@@ -72,7 +72,7 @@ impl SieveStore {
         Ok(current)
     }
 
-    /// Binds the targets that were stored without an account ID, as below [`LEVEL_CUSTODY`].
+    /// Binds the targets that were stored without an account ID, as below [`Feature::Custody`].
     pub async fn bind_forwarding(&self, account: AccountId) -> Result<(), SieveError> {
         let sieve = self.list(account).await?;
         let bound = self.with_bindings(sieve.forwarding.clone()).await?;
@@ -102,7 +102,7 @@ impl SieveStore {
 
     /// True if the cluster's feature level lets targets be stored by account ID.
     pub async fn can_bind(&self) -> Result<bool, StoreError> {
-        self.mailstore.has_feature_level(LEVEL_CUSTODY).await
+        self.mailstore.has_feature(Feature::Custody).await
     }
 
     async fn binding_for(&self, target: Address) -> Result<Option<TargetBinding>, StoreError> {

@@ -3,9 +3,9 @@
 use mailrook_sieve::CompileErrors;
 use mailrook_store_api::{
     StoreError,
-    shard::{LEVEL_SIEVE, ScriptId, SieveRefusal, limits::SCRIPTS_BYTES_MAX},
+    shard::{ScriptId, SieveRefusal, limits::SCRIPTS_BYTES_MAX},
 };
-use mailrook_types::Address;
+use mailrook_types::{Address, Feature, FeatureDisabled};
 use thiserror::Error;
 
 /// Failure of a [`SieveStore`](crate::SieveStore) call. Nothing has changed, except perhaps after
@@ -58,9 +58,7 @@ pub enum SieveError {
     #[error("the account does not exist")]
     NoSuchAccount,
     /// Not all nodes support Sieve yet: `TRYLATER`; `forbidden`.
-    #[error(
-        "Sieve needs feature level {LEVEL_SIEVE}, which the cluster has once all nodes are upgraded"
-    )]
+    #[error("{}", FeatureDisabled(Feature::Sieve))]
     NotSupportedYet,
     /// Any other permanent refusal: no code; `forbidden`.
     #[error("{0}")]

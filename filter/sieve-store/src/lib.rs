@@ -40,8 +40,8 @@ pub use mailrook_sieve::{CompileErrors, Diagnostic};
 pub use mailrook_store_api::{
     meta::SharedScript,
     shard::{
-        AccountSieve, Forwarding, LEVEL_SIEVE, ScriptId, ScriptInfo, ScriptRef, ScriptSelection,
-        SieveChanged, SieveSnapshot, Vacation,
+        AccountSieve, Forwarding, ScriptId, ScriptInfo, ScriptRef, ScriptSelection, SieveChanged,
+        SieveSnapshot, Vacation,
     },
 };
 pub use name::{SCRIPT_NAME_BYTES_MAX, check_script_name};

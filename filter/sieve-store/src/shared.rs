@@ -6,9 +6,9 @@ use mailrook_store_api::{
     meta::{SETTING_SHARED_SCRIPTS_VERSION, SHARED_SCRIPT_BYTES_MAX, meta_command, meta_query},
     shared_state::DecodeError,
 };
-use mailrook_types::Domain;
+use mailrook_types::{Domain, Feature};
 
-use crate::{Diagnostic, LEVEL_SIEVE, SharedScript, SieveError, SieveStore, check_script_name};
+use crate::{Diagnostic, SharedScript, SieveError, SieveStore, check_script_name};
 
 /// Name of the site's or a domain's script that runs before the user's.
 pub const BEFORE: &str = "before";
@@ -37,7 +37,7 @@ impl SieveStore {
         &self,
         domain: Option<&Domain>,
     ) -> Result<Vec<SharedScript>, StoreError> {
-        if !self.mailstore.has_feature_level(LEVEL_SIEVE).await? {
+        if !self.mailstore.has_feature(Feature::Sieve).await? {
             return Ok(Vec::new());
         }
         self.directory

@@ -11,23 +11,20 @@ use mailrook_store_api::{
         limits::SCRIPTS_BYTES_MAX, shard_query,
     },
 };
-use mailrook_types::AccountId;
+use mailrook_types::{AccountId, Feature};
 use tokio::sync::Semaphore;
 
 use crate::{
-    AccountSieve, LEVEL_SIEVE, ScriptId, ScriptInfo, ScriptRef, ScriptSelection, SieveChanged,
-    SieveError, SieveSnapshot, check_script_name, redirects::BadTarget,
+    AccountSieve, ScriptId, ScriptInfo, ScriptRef, ScriptSelection, SieveChanged, SieveError,
+    SieveSnapshot, check_script_name, redirects::BadTarget,
 };
 
 /// Maximum concurrent compilations, so that uploads of large scripts cannot occupy all cores.
 const COMPILATIONS_MAX: usize = 2;
 
-/// Feature level from which every node can compile the comparator `i;unicode-casemap`.
-const LEVEL_UNICODE_CASEMAP: u32 = 14;
-
 /// Access to Sieve scripts, vacation and forwarding. Clones are cheap.
 ///
-/// Below [`LEVEL_SIEVE`], reads find nothing and changes fail with
+/// Below [`Feature::Sieve`], reads find nothing and changes fail with
 /// [`SieveError::NotSupportedYet`].
 #[derive(Clone)]
 pub struct SieveStore {
@@ -136,7 +133,7 @@ impl SieveStore {
         account: AccountId,
         texts: ScriptSelection,
     ) -> Result<SieveSnapshot, SieveError> {
-        if !self.mailstore.has_feature_level(LEVEL_SIEVE).await? {
+        if !self.mailstore.has_feature(Feature::Sieve).await? {
             return Ok(SieveSnapshot::default());
         }
         let query = shard_query::sieve(account, texts);
@@ -321,7 +318,7 @@ impl SieveStore {
     }
 
     pub(crate) async fn require_level(&self) -> Result<(), SieveError> {
-        match self.mailstore.has_feature_level(LEVEL_SIEVE).await? {
+        match self.mailstore.has_feature(Feature::Sieve).await? {
             true => Ok(()),
             false => Err(SieveError::NotSupportedYet),
         }
@@ -366,7 +363,7 @@ impl SieveStore {
     /// Compiles on a blocking thread, without the limits that apply to users.
     pub(crate) async fn compile_unrestricted(&self, text: &[u8]) -> Result<Script, SieveError> {
         let mut options = CompileOptions::default();
-        if !(self.mailstore.has_feature_level(LEVEL_UNICODE_CASEMAP)).await? {
+        if !(self.mailstore.has_feature(Feature::UnicodeCasemap)).await? {
             let comparator = mailrook_sieve::UNICODE_CASEMAP.to_owned();
             options.disabled_extensions.push(comparator);
         }

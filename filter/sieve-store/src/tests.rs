@@ -6,10 +6,9 @@ use mailrook_sieve::{ActionKind, ChainEntry, Envelope, Facts, Input, Message, Ru
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, Mailstore,
     meta::{MetaCommand, MetaReply, NewAccount, meta_command},
-    shard::LEVEL_CUSTODY,
 };
 use mailrook_store_memory::MemoryCluster;
-use mailrook_types::{AccountId, Address, Domain, Timestamp};
+use mailrook_types::{AccountId, Address, Domain, Feature, Timestamp};
 
 use super::*;
 
@@ -152,7 +151,7 @@ async fn refusals_have_managesieve_codes() {
 #[tokio::test]
 async fn changes_wait_for_the_feature_level() {
     let (cluster, store, ann) = start(SieveConfig::default()).await;
-    cluster.set_level(LEVEL_SIEVE - 1);
+    cluster.set_level(Feature::Sieve.level() - 1);
     let own = store.put(ann, "a", KEEP, None).await;
     assert!(matches!(own, Err(SieveError::NotSupportedYet)));
     let site = store.put_shared(None, BEFORE, KEEP).await;
@@ -309,7 +308,7 @@ async fn unicode_casemap_is_refused_until_every_node_has_it() {
     let (cluster, store, ann) = start(SieveConfig::default()).await;
     let script = br#"require "comparator-i;unicode-casemap";"#;
     store.check(ann, script).await.unwrap();
-    cluster.set_level(13);
+    cluster.set_level(Feature::UnicodeCasemap.level() - 1);
     let error = store.put(ann, "a", script, None).await.unwrap_err();
     assert!(error.to_string().contains("unicode-casemap"), "{error}");
 }
@@ -485,14 +484,14 @@ async fn forwarding_follows_its_target_account_and_never_a_successor() {
 #[tokio::test]
 async fn forwarding_is_stored_without_ids_below_level_14_and_bound_later() {
     let (cluster, store, ann) = start(SieveConfig::default()).await;
-    cluster.set_level(LEVEL_CUSTODY - 1);
+    cluster.set_level(Feature::Custody.level() - 1);
     let to_bob = forward_to(&["bob@a.test"]);
     let set = store.set_forwarding(ann, to_bob.clone(), None);
     set.await.unwrap();
     store.bind_forwarding(ann).await.unwrap();
     assert_eq!(store.list(ann).await.unwrap().forwarding, to_bob);
 
-    cluster.set_level(LEVEL_CUSTODY);
+    cluster.set_level(Feature::Custody.level());
     store.bind_forwarding(ann).await.unwrap();
     replace_bob(&cluster).await;
     store.bind_forwarding(ann).await.unwrap();

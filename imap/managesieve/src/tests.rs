@@ -16,13 +16,13 @@ use mailrook_sasl::{
     ChannelBindings, FakeSaltKey, Mechanism, Password, PasswordCache, PasswordSalt,
     PasswordVerifier, SaslClient,
 };
-use mailrook_sieve_store::{LEVEL_SIEVE, SieveConfig, SieveStore};
+use mailrook_sieve_store::{SieveConfig, SieveStore};
 use mailrook_store_api::{
     AccountDirectory,
     meta::{Credential, CredentialScope, MetaCommand, MetaReply, NewAccount},
 };
 use mailrook_store_memory::MemoryCluster;
-use mailrook_types::{Address, Domain, Timestamp};
+use mailrook_types::{Address, Domain, Feature, Timestamp};
 use rustls::{RootCertStore, pki_types::ServerName};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream},
@@ -312,7 +312,7 @@ async fn an_unavailable_store_is_not_a_missing_script() {
     }
     other.login("", "bob", "secret", "NO (TRYLATER) ...").await;
     server.cluster.set_reachable(true);
-    server.cluster.set_level(LEVEL_SIEVE - 1);
+    server.cluster.set_level(Feature::Sieve.level() - 1);
     let conversation = r#"C: PUTSCRIPT "a" "keep;"
         S: NO (TRYLATER) "Sieve needs feature level ..."#;
     client.play(conversation).await;

@@ -295,7 +295,7 @@ impl ImapSession {
     }
 
     /// Fails as if the command were unknown when the feature level is below
-    /// [`LEVEL_SHARING`](mailrook_store_api::shard::LEVEL_SHARING).
+    /// [`Feature::Sharing`](mailrook_types::Feature::Sharing).
     pub(crate) fn require_sharing(&mut self) -> Result<(), TaggedResponse> {
         self.account()?;
         match self.has_sharing {

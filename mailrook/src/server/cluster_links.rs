@@ -7,15 +7,15 @@ use mailrook_cluster::Node;
 use mailrook_config::{Config, ListenAddress};
 use mailrook_control::{
     AccountMoveMetrics, AddressDiscovery, CertificateRenewer, ClusterController, ControlService,
-    ControlServiceContext, LEVEL_RELAYING, MemberList, NodeConfig, NodeCredentialFiles,
-    NodeCredentialStore, PeerAdmission, QuorumRecoveredGroups,
+    ControlServiceContext, MemberList, NodeConfig, NodeCredentialFiles, NodeCredentialStore,
+    PeerAdmission, QuorumRecoveredGroups,
 };
 use mailrook_store_api::{AccountDirectory, meta::FeatureLevels};
 use mailrook_store_client::StoreClient;
 use mailrook_transport::{
     RequestHandlers, TlsNetwork, TlsNetworkOptions, WIRE_VERSIONS, set_node_names,
 };
-use mailrook_types::Timestamp;
+use mailrook_types::{Feature, Timestamp};
 use tokio::{net::TcpListener, task::JoinHandle};
 use tracing::info;
 
@@ -96,7 +96,7 @@ impl ClusterLinks {
             join_handler: Some(control_service.join_handler()),
         };
         let tls = Arc::new(TlsNetwork::new(options).map_err(|error| error.to_string())?);
-        if levels.highest >= LEVEL_RELAYING {
+        if levels.highest >= Feature::Relaying.level() {
             tls.enable_relaying();
         }
         let credentials =

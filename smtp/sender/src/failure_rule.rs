@@ -15,7 +15,7 @@ use mailrook_types::{Address, ReversePath};
 pub enum LastResort {
     /// The store has not been asked, or did not answer.
     Unknown,
-    /// None: the cluster is below [`LEVEL_CUSTODY`](mailrook_store_api::shard::LEVEL_CUSTODY).
+    /// None: the cluster is below [`Feature::Custody`](mailrook_types::Feature::Custody).
     Unsupported,
     /// The queue, which can hold the message.
     Queue,

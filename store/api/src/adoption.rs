@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use mailrook_shard::{
-    AccountOperation, AdoptionChange, AdoptionOperation, AppendBatch, BodySource, LEVEL_ADOPTION,
-    MailboxRef, MailboxStatus, NewMessage, ReplacementMessage, StoredUidl, UidChoice,
-    adoption_query,
+    AccountOperation, AdoptionChange, AdoptionOperation, AppendBatch, BodySource, MailboxRef,
+    MailboxStatus, NewMessage, ReplacementMessage, StoredUidl, UidChoice, adoption_query,
 };
 use mailrook_types::{
-    AccountId, Flags, MailboxId, MailboxName, ModSeq, Timestamp, Uid, UidValidity,
+    AccountId, Feature, Flags, MailboxId, MailboxName, ModSeq, Timestamp, Uid, UidValidity,
 };
 
 use crate::{Mailstore, MailstoreCalls, PreparedMessage, StoreError};
@@ -63,7 +62,7 @@ impl dyn Mailstore {
         &self,
         account: AccountId,
     ) -> Result<Option<(MailboxStatus, ModSeq)>, StoreError> {
-        if !self.has_feature_level(LEVEL_ADOPTION).await? {
+        if !self.has_feature(Feature::Adoption).await? {
             let status = self.status(account, MailboxRef::Name(MailboxName::inbox()));
             return Ok(status.await?.map(|status| (status, ModSeq::ZERO)));
         }
@@ -72,7 +71,7 @@ impl dyn Mailstore {
     }
 
     /// Returns the next page of stored UIDLs after a UID, ascending; empty after the last page.
-    /// Requires feature level [`LEVEL_ADOPTION`].
+    /// Requires [`Feature::Adoption`].
     pub async fn uidls(
         &self,
         account: AccountId,

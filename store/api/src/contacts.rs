@@ -1,17 +1,17 @@
 //! Reading and writing an account's contact cards.
 
 use mailrook_shard::{
-    CardWrite, ContactsPage, ContactsQuery, LEVEL_CONTACTS,
+    CardWrite, ContactsPage, ContactsQuery,
     limits::{CARD_BATCH_BYTES_MAX, CARD_BATCH_MAX},
     shard_query,
 };
-use mailrook_types::AccountId;
+use mailrook_types::{AccountId, Feature};
 
 use crate::{Mailstore, MailstoreCalls, StoreError};
 
 impl dyn Mailstore {
     /// Returns one page of an account's cards; `None` if the account does not exist. Below
-    /// [`LEVEL_CONTACTS`], no account has cards.
+    /// [`Feature::Contacts`], no account has cards.
     ///
     /// # Errors
     /// The store cannot be reached.
@@ -20,7 +20,7 @@ impl dyn Mailstore {
         account: AccountId,
         query: ContactsQuery,
     ) -> Result<Option<ContactsPage>, StoreError> {
-        if !self.has_feature_level(LEVEL_CONTACTS).await? {
+        if !self.has_feature(Feature::Contacts).await? {
             return Ok(Some(ContactsPage::default()));
         }
         self.read_account(account, shard_query::contacts(account, query))

@@ -1,10 +1,8 @@
 //! Origin of an account's disabled state, and the suspension of its remote forwarding.
 //!
-//! The record exists from [`LEVEL_ACCESS`] on, and counts only while its account is disabled. An
-//! account that was disabled below that level has none: its forwarding works, and it ranks as
-//! disabled by the site.
-//!
-//! [`LEVEL_ACCESS`]: mailrook_meta::LEVEL_ACCESS
+//! The record exists from [`Feature::Disablement`](mailrook_types::Feature::Disablement) on, and
+//! counts only while its account is disabled. An account that was disabled below that level has
+//! none: its forwarding works, and it ranks as disabled by the site.
 
 use mailrook_meta::{AccountRecord, DirectoryEdit, PolicyKey, PolicyKind, PolicySubject};
 use mailrook_types::AccountId;
@@ -102,7 +100,7 @@ impl Disablement {
 }
 
 /// Builds the edits that disable an enabled account. `has_level` is true if the cluster is at
-/// [`LEVEL_ACCESS`](mailrook_meta::LEVEL_ACCESS).
+/// [`Feature::Disablement`](mailrook_types::Feature::Disablement).
 pub fn disable_edits(account: AccountId, by: DisabledBy, has_level: bool) -> Vec<DirectoryEdit> {
     let record = policies::put(Disablement::key(account), &Disablement::new(by));
     let enabled = false;

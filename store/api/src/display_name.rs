@@ -111,7 +111,7 @@ impl DisplayName {
     }
 
     /// Builds the change that sets or removes an account's name. The caller checks that the
-    /// cluster has [`LEVEL_ACCESS`](mailrook_meta::LEVEL_ACCESS).
+    /// cluster has [`Feature::DisplayNames`](mailrook_types::Feature::DisplayNames).
     pub fn change(account: AccountId, name: Option<&DisplayName>) -> PolicyChange {
         match name {
             Some(name) => policies::put(DisplayName::key(account), name),
@@ -197,7 +197,7 @@ async fn read_record<P: Policy>(
     directory: &dyn AccountDirectory,
     account: AccountId,
 ) -> Result<Option<P>, StoreError> {
-    // Nodes below `LEVEL_POLICIES` cannot be asked for policy records.
+    // Nodes below `Feature::Policies` cannot be asked for policy records.
     let setting = P::KIND.version_setting();
     if directory.setting(&setting).await?.is_none() {
         return Ok(None);

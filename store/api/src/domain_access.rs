@@ -2,8 +2,8 @@
 //! happen before the account gets an address in another domain, whose users would otherwise inherit
 //! those rights.
 
-use mailrook_shard::{AccountOperation, AclGrantee, CommandRefusal, LEVEL_SHARING, MailboxRef};
-use mailrook_types::{AccountId, MailboxId, Rights, RightsUpdate};
+use mailrook_shard::{AccountOperation, AclGrantee, CommandRefusal, MailboxRef};
+use mailrook_types::{AccountId, Feature, MailboxId, Rights, RightsUpdate};
 
 use crate::{Mailstore, StoreError};
 
@@ -28,7 +28,7 @@ impl RevokedDomainAccess {
             owner,
             rights: Vec::new(),
         };
-        if !store.has_feature_level(LEVEL_SHARING).await? {
+        if !store.has_feature(Feature::Sharing).await? {
             return Ok(shares);
         }
         let shared = store.shared_mailboxes(owner, vec![AclGrantee::Anyone]);

@@ -116,8 +116,9 @@ pub trait MailQueue: Send + Sync + 'static {
     /// True if all nodes support the queue. Until then nothing can be queued.
     fn is_ready(&self) -> StoreFuture<'_, bool>;
 
-    /// True if all nodes support [`LEVEL_CUSTODY`](mailrook_shard::LEVEL_CUSTODY). Until then, the
-    /// fields of that level are removed from every command. Makes no call once it is true.
+    /// True if all nodes support [`Feature::Custody`](mailrook_types::Feature::Custody). Until
+    /// then, the fields of that level are removed from every command. Makes no call once it is
+    /// true.
     fn has_custody(&self) -> StoreFuture<'_, bool>;
 
     /// Queues a message, which is committed when this returns. Until the acknowledgement is

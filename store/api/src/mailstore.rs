@@ -7,15 +7,15 @@ use futures::future::BoxFuture;
 use mailrook_shard::{
     AccountChanges, AccountOperation, AccountOperationReply, AclEntry, AclGrantee, Annotation,
     AppendResult, CommandRefusal, DeduplicationKey, DeliveryAckConfirmation, DeliveryOutcome,
-    EmailChanges, EmailRecord, LEVEL_SHORT_READS, MailboxChangeCursor, MailboxChanges, MailboxList,
+    EmailChanges, EmailRecord, MailboxChangeCursor, MailboxChanges, MailboxList,
     MailboxListChanges, MailboxRef, MailboxStatus, MaildropLockCommand, MessageDetail,
     MessageIndexEntry, NewMailbox, QuotaUsage, ShardAnswer, ShardQuery, ShardQueryCall,
     SharedMailbox, SieveActions,
     shard_query::{self, EmailsNotIndexed},
 };
 use mailrook_types::{
-    AccountId, BlobHash, Flags, Keyword, MailboxId, MailboxName, MessageId, ModSeq, SpecialUse,
-    SystemFlags, ThreadId, Timestamp, Uid, UidSet,
+    AccountId, BlobHash, Feature, FeatureDisabled, Flags, Keyword, MailboxId, MailboxName,
+    MessageId, ModSeq, SpecialUse, SystemFlags, ThreadId, Timestamp, Uid, UidSet,
 };
 use tokio::sync::watch;
 
@@ -49,7 +49,7 @@ pub trait Mailstore: Send + Sync + 'static {
     ) -> StoreFuture<'a, Result<AppendResult, CommandRefusal>>;
 
     /// Appends a message and expunges the one that it replaces in the same step (RFC 8508). Refused
-    /// below feature level [`LEVEL_SHARING`](mailrook_shard::LEVEL_SHARING).
+    /// below [`Feature::Replace`].
     fn replace<'a>(
         &'a self,
         sequence: &'a mut OperationTracker,
@@ -58,8 +58,8 @@ pub trait Mailstore: Send + Sync + 'static {
         append: AppendRequest,
     ) -> StoreFuture<'a, Result<AppendResult, CommandRefusal>>;
 
-    /// Adds messages from a backup to a mailbox: all or none. From feature level
-    /// [`LEVEL_RESTORE`](mailrook_shard::LEVEL_RESTORE) on, they keep their UIDs unless the
+    /// Adds messages from a backup to a mailbox: all or none. From
+    /// [`Feature::RestoredUids`] on, they keep their UIDs unless the
     /// mailbox's UIDNEXT has passed them.
     fn restore<'a>(
         &'a self,
@@ -150,14 +150,14 @@ pub trait Mailstore: Send + Sync + 'static {
     /// Subscribes to changes of an account.
     fn watch_account(&self, account: AccountId) -> StoreFuture<'_, AccountWatch>;
 
-    /// True if all nodes support a feature level. The level's features must not be used before
+    /// True if the cluster has reached the feature's level. The feature must not be used before
     /// that. The level never decreases.
-    fn has_feature_level(&self, level: u32) -> StoreFuture<'_, bool>;
+    fn has_feature(&self, feature: Feature) -> StoreFuture<'_, bool>;
 
-    /// Like [`Mailstore::has_feature_level`], but uses the cached level and makes no call to
+    /// Like [`Mailstore::has_feature`], but uses the cached level and makes no call to
     /// another node. A new level becomes visible after about a second.
-    fn has_known_feature_level(&self, level: u32) -> StoreFuture<'_, bool> {
-        self.has_feature_level(level)
+    fn has_known_feature(&self, feature: Feature) -> StoreFuture<'_, bool> {
+        self.has_feature(feature)
     }
 }
 
@@ -356,6 +356,15 @@ impl AccountWatch {
 
 /// Typed wrappers for queries. They return `None` if the account or the mailbox does not exist.
 impl dyn Mailstore {
+    /// Like [`Mailstore::has_feature`], but returns the refusal for a feature that is not enabled.
+    pub async fn require(
+        &self,
+        feature: Feature,
+    ) -> Result<Result<(), FeatureDisabled>, StoreError> {
+        let is_enabled = self.has_feature(feature).await?;
+        Ok(is_enabled.then_some(()).ok_or(FeatureDisabled(feature)))
+    }
+
     /// Lists all mailboxes and subscriptions.
     pub async fn mailboxes(&self, account: AccountId) -> Result<Option<MailboxList>, StoreError> {
         let call = shard_query::mailboxes(account);
@@ -363,13 +372,13 @@ impl dyn Mailstore {
     }
 
     /// Lists the mailboxes and subscriptions whose names begin with `prefix`. The result may
-    /// include others: below feature level [`LEVEL_SHORT_READS`], the prefix is ignored.
+    /// include others: below [`Feature::ShortReads`], the prefix is ignored.
     pub async fn mailboxes_by_prefix(
         &self,
         account: AccountId,
         prefix: &str,
     ) -> Result<Option<MailboxList>, StoreError> {
-        if prefix.is_empty() || !self.has_feature_level(LEVEL_SHORT_READS).await? {
+        if prefix.is_empty() || !self.has_feature(Feature::ShortReads).await? {
             return self.mailboxes(account).await;
         }
         let call = shard_query::mailboxes_by_prefix(account, prefix.to_owned());
@@ -397,7 +406,7 @@ impl dyn Mailstore {
     }
 
     /// Returns the messages, optionally restricted to `uids`, that have all the flags in `with` and
-    /// none in `without`. Requires feature level [`LEVEL_SHORT_READS`].
+    /// none in `without`. Requires [`Feature::ShortReads`].
     pub async fn uids_by_flags(
         &self,
         account: AccountId,
@@ -409,8 +418,8 @@ impl dyn Mailstore {
         self.read_account(account, call).await
     }
 
-    /// Returns a superset of the messages that have a keyword. Requires feature level
-    /// [`LEVEL_KEYWORD_SEARCH`](mailrook_shard::LEVEL_KEYWORD_SEARCH).
+    /// Returns a superset of the messages that have a keyword. Requires
+    /// [`Feature::KeywordSearch`].
     pub async fn keyword_candidates(
         &self,
         account: AccountId,
@@ -578,8 +587,8 @@ impl dyn Mailstore {
         }
     }
 
-    /// Returns emails by ID, in the given order; unknown IDs are omitted. Requires feature level
-    /// [`LEVEL_EMAILS`](mailrook_shard::LEVEL_EMAILS), as do the following methods.
+    /// Returns emails by ID, in the given order; unknown IDs are omitted. Requires
+    /// [`Feature::Emails`], as do the following methods.
     ///
     /// The details of one email can reach 300 KiB, so request details in small batches.
     pub async fn emails(

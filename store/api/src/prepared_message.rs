@@ -182,14 +182,14 @@ pub struct ParsedMessageDetail {
     /// The date of the `Date` field, if it can be read.
     pub sent: Option<SentDate>,
     /// Beginning of the message text (RFC 8970); empty if there is none. `None` for messages stored
-    /// below feature level [`LEVEL_SHARING`](mailrook_shard::LEVEL_SHARING).
+    /// below [`Feature::Previews`](mailrook_types::Feature::Previews).
     pub preview: Option<String>,
     /// IDs of the messages that this one refers to, see
     /// [`ThreadingHeaders`](mailrook_mime::ThreadingHeaders). Stored since the same feature level
     /// as the preview.
     pub references: Option<Vec<Box<[u8]>>>,
-    /// Keys that determine the message's thread. Stored since feature level
-    /// [`LEVEL_EMAILS`](mailrook_shard::LEVEL_EMAILS).
+    /// Keys that determine the message's thread. Stored since
+    /// [`Feature::Emails`](mailrook_types::Feature::Emails).
     pub thread_keys: Option<Vec<u64>>,
 }
 

@@ -63,7 +63,7 @@ impl SiteDomain {
     }
 
     /// Stores the present site domain, so that it survives a change to the list of domains. Needs
-    /// [`LEVEL_ACCESS`](mailrook_meta::LEVEL_ACCESS).
+    /// [`Feature::SitePostmaster`](mailrook_types::Feature::SitePostmaster).
     pub async fn record(directory: &dyn AccountDirectory) -> Result<(), StoreError> {
         let stored = read(directory).await?;
         let present = current(directory, stored.as_ref()).await?;
@@ -83,7 +83,7 @@ impl SiteDomain {
     }
 
     /// Makes a local domain the site domain, and returns true if that changed the record. Needs
-    /// [`LEVEL_ACCESS`](mailrook_meta::LEVEL_ACCESS).
+    /// [`Feature::SitePostmaster`](mailrook_types::Feature::SitePostmaster).
     pub async fn choose(
         directory: &dyn AccountDirectory,
         domain: &Domain,

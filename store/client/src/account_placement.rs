@@ -6,12 +6,12 @@ use mailrook_mailbox::{
     AccountAdminOperation, AccountCommand, AccountOperation, AccountOperationReply, CommandRefusal,
     QuotaLimit, shard_command,
 };
-use mailrook_meta::{AccountRecord, LEVEL_ACCOUNT_MOVES, LEVEL_POLICIES, MetaCommand, meta_query};
+use mailrook_meta::{AccountRecord, MetaCommand, meta_query};
 use mailrook_store_api::{
     StoreError, default_mailboxes,
     quota::{UNLIMITED, effective_limit},
 };
-use mailrook_types::{AccountId, Domain, ShardId};
+use mailrook_types::{AccountId, Domain, Feature, ShardId};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
 
@@ -188,7 +188,7 @@ impl StoreClient {
             _ => return Ok(command),
         };
         for limit in limits {
-            if *limit == Some(UNLIMITED) && !self.is_at_level(LEVEL_POLICIES).await? {
+            if *limit == Some(UNLIMITED) && !self.is_enabled(Feature::Policies).await? {
                 *limit = None;
             }
         }
@@ -286,7 +286,7 @@ impl StoreClient {
     async fn has_moved(&self, account: AccountId) -> Result<bool, StoreError> {
         let groups = &self.inner.groups;
         let settings = groups.read_meta(&meta_query::cluster_settings()).await?;
-        if settings.feature_level < LEVEL_ACCOUNT_MOVES {
+        if settings.feature_level < Feature::AccountMoves.level() {
             return Ok(false);
         }
         let call = meta_query::last_account_move(account);

@@ -14,13 +14,10 @@ use std::{
 
 use futures::FutureExt;
 use mailrook_cluster::{ConsensusGroup, GroupWatch};
-use mailrook_meta::{
-    LEVEL_POLICY_LOG, LEVEL_READ_LEASES, MetaAnswer, MetaCommand, MetaQuery, MetaReply,
-    RecipientResolution,
-};
+use mailrook_meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply, RecipientResolution};
 use mailrook_metrics::CacheStats;
 use mailrook_store_api::{AccountDirectory, StoreError, StoreFuture};
-use mailrook_types::{NodeId, ShardId, calls};
+use mailrook_types::{Feature, NodeId, ShardId, calls};
 use tokio::{task::coop::unconstrained, time::Instant};
 
 use crate::{
@@ -209,7 +206,7 @@ impl StoreClient {
     /// Renews this node's lease. If the cluster's feature level is too low for leases, reads the
     /// level instead.
     pub(crate) async fn renew_lease(&self) -> Result<(), StoreError> {
-        if !self.is_at_level(LEVEL_READ_LEASES).await? {
+        if !self.is_enabled(Feature::ReadLeases).await? {
             return Ok(());
         }
         let leases = &self.inner.leases;
@@ -332,11 +329,8 @@ impl AccountDirectory for CachedDirectory {
                 | MetaQuery::Policies { .. }
                 | MetaQuery::PolicyChanges { .. }
         );
-        let level = match query {
-            MetaQuery::PolicyChanges { .. } => LEVEL_POLICY_LOG,
-            _ => LEVEL_READ_LEASES,
-        };
-        match is_leased && self.0.has_reached(level) {
+        let feature = query.required_feature().max(Feature::ReadLeases);
+        match is_leased && self.0.has_reached(feature) {
             true => self.read_leased(query).boxed(),
             false => AccountDirectory::query(&self.0, query),
         }

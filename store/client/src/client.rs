@@ -19,9 +19,9 @@ use tokio::sync::OnceCell;
 use crate::{
     account_load::AccountLoadTracker, account_placement::AccountPlacementCache,
     confirmation_queue::ConfirmationQueue, directory_leases::DirectoryLeases,
-    email_index::EmailIndexQueue, feature_level::FeatureLevelCache, group_client::GroupClient,
-    group_routes::StoreClientDependencies, operation_sequences::OperationSequencePool,
-    slot_map::SlotMapCache, upload_window::UploadWindows, watches::AccountWatches,
+    email_index::EmailIndexQueue, group_client::GroupClient, group_routes::StoreClientDependencies,
+    operation_sequences::OperationSequencePool, slot_map::SlotMapCache,
+    upload_window::UploadWindows, watches::AccountWatches,
 };
 
 /// Returns the state machine for each group: the directory's for the meta group, a shard's for all others.
@@ -70,7 +70,6 @@ pub(crate) struct Inner {
     pub(crate) slot_map: SlotMapCache,
     pub(crate) upload_windows: UploadWindows,
     pub(crate) loads: AccountLoadTracker,
-    pub(crate) level: FeatureLevelCache,
     pub(crate) email_index: EmailIndexQueue,
     pub(crate) search_index: SearchIndex,
 }
@@ -119,7 +118,6 @@ impl StoreClient {
                 slot_map: SlotMapCache::default(),
                 upload_windows: UploadWindows::default(),
                 loads: AccountLoadTracker::default(),
-                level: FeatureLevelCache::default(),
                 email_index: EmailIndexQueue::default(),
                 search_index: SearchIndex::default(),
             }),

@@ -4,11 +4,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures::{FutureExt, future};
 use mailrook_mailbox::{
-    CommandRefusal, DeliverCommand, DeliverCommandRecipient, DeliveryOutcome,
-    LEVEL_LATE_TRANSMISSIONS, shard_command,
+    CommandRefusal, DeliverCommand, DeliverCommandRecipient, DeliveryOutcome, shard_command,
 };
 use mailrook_store_api::{DeliveryRequest, OperationTracker, PreparedActions, StoreError};
-use mailrook_types::{OperationId, ShardId};
+use mailrook_types::{Feature, OperationId, ShardId};
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
@@ -207,8 +206,8 @@ impl StoreClient {
             .collect();
         let detail_level = self.detail_level().await;
         // Scripts exist only at a higher level, which this process may not have noticed yet.
-        let is_supported =
-            detail_level >= LEVEL_LATE_TRANSMISSIONS || part.actions.iter().any(Option::is_some);
+        let is_supported = detail_level >= Feature::LateTransmissions.level()
+            || part.actions.iter().any(Option::is_some);
         let transmission = delivery.begun.filter(|_| is_supported);
         let mut begun = None;
         for _ in 0..REPAIR_ATTEMPTS_MAX {

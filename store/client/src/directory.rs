@@ -2,10 +2,8 @@
 
 use futures::FutureExt;
 use mailrook_meta::{
-    IdempotentMetaCommand, LEVEL_ACCESS, LEVEL_APP_PASSWORDS, LEVEL_BACKENDS,
-    LEVEL_CONDITIONAL_SETTINGS, LEVEL_DOMAIN_ALIASES, LEVEL_FOREIGN_PASSWORDS, LEVEL_POLICIES,
-    LEVEL_POLICY_LOG, LEVEL_TRANSACTIONS, MetaAnswer, MetaCommand, MetaQuery, MetaReply,
-    RecipientResolution, meta_command,
+    IdempotentMetaCommand, MetaAnswer, MetaCommand, MetaQuery, MetaReply, RecipientResolution,
+    meta_command,
 };
 use mailrook_store_api::{AccountDirectory, StoreError, StoreFuture};
 use mailrook_types::ShardId;
@@ -34,60 +32,7 @@ impl StoreClient {
                     .to_owned(),
             ));
         }
-        if !command.is_known_before_app_passwords()
-            && !self.is_at_level(LEVEL_APP_PASSWORDS).await?
-        {
-            return Err(StoreError::Unacceptable(format!(
-                "app passwords and second factors need feature level {LEVEL_APP_PASSWORDS}, which the cluster has once all nodes run this version"
-            )));
-        }
-        if command.concerns_foreign_password() && !self.is_at_level(LEVEL_FOREIGN_PASSWORDS).await?
-        {
-            return Err(StoreError::Unacceptable(format!(
-                "imported passwords and LDAP accounts need feature level {LEVEL_FOREIGN_PASSWORDS}, which the cluster has once all nodes run this version"
-            )));
-        }
-        if matches!(command, MetaCommand::PutSharedScript { .. }) {
-            self.require_sieve_level().await?;
-        }
-        if command.is_about_backends() && !self.is_at_level(LEVEL_BACKENDS).await? {
-            return Err(StoreError::Unacceptable(format!(
-                "back ends need feature level {LEVEL_BACKENDS}, which the cluster has once all nodes run this version"
-            )));
-        }
-        if command.needs_domain_alias_level() && !self.is_at_level(LEVEL_DOMAIN_ALIASES).await? {
-            return Err(StoreError::Unacceptable(format!(
-                "alias domains need feature level {LEVEL_DOMAIN_ALIASES}, which the cluster has once all nodes run this version"
-            )));
-        }
-        if matches!(command, MetaCommand::ChangePolicies(_))
-            && !self.is_at_level(LEVEL_POLICIES).await?
-        {
-            return Err(StoreError::Unacceptable(format!(
-                "this setting needs feature level {LEVEL_POLICIES}, which the cluster has once all nodes run this version"
-            )));
-        }
-        if matches!(command, MetaCommand::Transact { .. })
-            && !self.is_at_level(LEVEL_TRANSACTIONS).await?
-        {
-            return Err(StoreError::Unacceptable(format!(
-                "the LDAP sync needs feature level {LEVEL_TRANSACTIONS}, which the cluster has once all nodes run this version"
-            )));
-        }
-        if matches!(command, MetaCommand::CompareAndPutSetting { .. })
-            && !self.is_at_level(LEVEL_CONDITIONAL_SETTINGS).await?
-        {
-            return Err(StoreError::Unacceptable(format!(
-                "conditional settings need feature level {LEVEL_CONDITIONAL_SETTINGS}, which the cluster has once all nodes run this version"
-            )));
-        }
-        if matches!(command, MetaCommand::RenewCredential { .. })
-            && !self.is_at_level(LEVEL_ACCESS).await?
-        {
-            return Err(StoreError::Unacceptable(format!(
-                "renewing a password needs feature level {LEVEL_ACCESS}, which the cluster has once all nodes run this version"
-            )));
-        }
+        self.refuse_without(command.required_feature()).await?;
         let mut sequence = self.borrow_operation_sequence().await?;
         let op = sequence.begin_operation();
         let operation = IdempotentMetaCommand { op, command };
@@ -132,6 +77,21 @@ impl StoreClient {
     }
 }
 
+/// Answer to a query that older leaders cannot decode, about records that their clusters lack.
+fn answer_without_feature(query: &MetaQuery) -> Option<MetaAnswer> {
+    Some(match query {
+        MetaQuery::Backend(_) => MetaAnswer::Backend(None),
+        MetaQuery::Backends { .. } => MetaAnswer::Backends(Vec::new()),
+        MetaQuery::Domain(_) => MetaAnswer::Domains(Vec::new()),
+        MetaQuery::CanonicalAddress(address) => MetaAnswer::Address(address.clone()),
+        MetaQuery::TraversedAliases(_) => MetaAnswer::Addresses(Vec::new()),
+        MetaQuery::Policies { .. } => MetaAnswer::Policies(Vec::new()),
+        MetaQuery::PolicyChanges { .. } => MetaAnswer::PolicyChanges(None),
+        MetaQuery::AccountAliases(_) => MetaAnswer::AccountAliases(None),
+        _ => return None,
+    })
+}
+
 impl AccountDirectory for StoreClient {
     fn command(&self, command: MetaCommand) -> StoreFuture<'_, MetaReply> {
         self.command_now(command).boxed()
@@ -139,37 +99,13 @@ impl AccountDirectory for StoreClient {
 
     fn query(&self, query: MetaQuery) -> StoreFuture<'_, MetaAnswer> {
         async move {
-            // Older leaders cannot decode these queries, and their clusters have no such records.
-            let empty_below = match &query {
-                MetaQuery::Backend(_) => Some((LEVEL_BACKENDS, MetaAnswer::Backend(None))),
-                MetaQuery::Backends { .. } => {
-                    Some((LEVEL_BACKENDS, MetaAnswer::Backends(Vec::new())))
-                }
-                MetaQuery::Domain(_) => {
-                    Some((LEVEL_DOMAIN_ALIASES, MetaAnswer::Domains(Vec::new())))
-                }
-                MetaQuery::CanonicalAddress(address) => {
-                    Some((LEVEL_DOMAIN_ALIASES, MetaAnswer::Address(address.clone())))
-                }
-                MetaQuery::TraversedAliases(_) => {
-                    Some((LEVEL_DOMAIN_ALIASES, MetaAnswer::Addresses(Vec::new())))
-                }
-                MetaQuery::Policies { .. } => {
-                    Some((LEVEL_POLICIES, MetaAnswer::Policies(Vec::new())))
-                }
-                MetaQuery::PolicyChanges { .. } => {
-                    Some((LEVEL_POLICY_LOG, MetaAnswer::PolicyChanges(None)))
-                }
-                MetaQuery::AccountAliases(_) => {
-                    Some((LEVEL_ACCESS, MetaAnswer::AccountAliases(None)))
-                }
-                _ => None,
-            };
-            if let Some((level, answer)) = empty_below
-                && !self.is_at_level(level).await?
+            let feature = query.required_feature();
+            if let Some(answer) = answer_without_feature(&query)
+                && !self.is_enabled(feature).await?
             {
                 return Ok(answer);
             }
+            self.inner.groups.check_sendable(feature).await?;
             let answer = self.inner.groups.meta_query(&query).await?;
             // Mail for these accounts follows: caching their shards saves a lookup.
             if let MetaAnswer::Resolution(RecipientResolution::Local { accounts, .. }) = &answer {

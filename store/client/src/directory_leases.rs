@@ -17,12 +17,11 @@ use futures::future::join_all;
 use mailrook_cluster::{ConsensusGroup, GroupError, RaftRole};
 use mailrook_kv::{KvError, ReadView, decode, encode};
 use mailrook_meta::{
-    LEVEL_READ_LEASES, MetaAnswer, MetaCommand, MetaQuery, answer_query, directory_revision,
-    meta_query,
+    MetaAnswer, MetaCommand, MetaQuery, answer_query, directory_revision, meta_query,
 };
 use mailrook_store_api::StoreError;
 use mailrook_transport::{ClusterNetwork, LinkState, TrafficClass};
-use mailrook_types::{NodeId, ShardId};
+use mailrook_types::{Feature, NodeId, ShardId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -42,7 +41,7 @@ pub(crate) const LEASE: Duration = Duration::from_secs(2);
 /// does not grow with the number of nodes.
 const BARRIER_REUSE: Duration = Duration::from_millis(400);
 
-/// Request of the directory lease protocol. Requires feature level [`LEVEL_READ_LEASES`]. Variants
+/// Request of the directory lease protocol. Requires [`Feature::ReadLeases`]. Variants
 /// are only ever appended.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum LeaseRequest {
@@ -266,7 +265,7 @@ impl StoreClient {
         // causes no failure.
         let expiry = Instant::now() + LEASE;
         let publish = async {
-            if self.is_at_level(LEVEL_READ_LEASES).await? {
+            if self.is_enabled(Feature::ReadLeases).await? {
                 self.ask_lease_leader(&LeaseRequest::Publish).await?;
             }
             Ok::<(), StoreError>(())
@@ -305,8 +304,10 @@ fn changes_leased_answers(command: &MetaCommand) -> bool {
             | MetaCommand::UseRecoveryCode { .. }
             | MetaCommand::RevokeSessions(_)
             | MetaCommand::RecheckSessions(_)
-    ) || command.is_about_backends()
-        || command.needs_domain_alias_level()
+    ) || matches!(
+        command.required_feature(),
+        Feature::Backends | Feature::DomainAliases
+    )
 }
 
 fn answer_with_revision(

@@ -10,10 +10,10 @@ use std::{
     time::Duration,
 };
 
-use mailrook_mailbox::{LEVEL_EMAILS, ShardQuery};
+use mailrook_mailbox::ShardQuery;
 use mailrook_store_api::{Mailstore, StoreError};
 use mailrook_supervisor::supervise;
-use mailrook_types::AccountId;
+use mailrook_types::{AccountId, Feature};
 use parking_lot::Mutex;
 
 use crate::{StoreClient, client::Inner};
@@ -76,7 +76,7 @@ impl StoreClient {
             query,
             ShardQuery::Mailboxes { .. } | ShardQuery::Status { .. }
         );
-        if !is_read || !self.has_reached(LEVEL_EMAILS) {
+        if !is_read || !self.has_reached(Feature::Emails) {
             return;
         }
         let queue = &self.inner.email_index;

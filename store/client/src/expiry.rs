@@ -1,12 +1,10 @@
 //! Removal of expired data on shards without traffic.
 
 use mailrook_cluster::RaftRole;
-use mailrook_mailbox::{
-    LEVEL_PARTS, LEVEL_SHARING, has_bodies_to_free, has_overdue_cleanup, shard_command,
-};
+use mailrook_mailbox::{has_bodies_to_free, has_overdue_cleanup, shard_command};
 use mailrook_meta::meta_query;
 use mailrook_store_api::StoreError;
-use mailrook_types::{ShardId, Timestamp};
+use mailrook_types::{Feature, ShardId, Timestamp, feature::LEVEL_HIGHEST};
 
 use crate::{ShardCalls, StoreClient, group_client::internal};
 
@@ -22,7 +20,7 @@ impl StoreClient {
     /// A shard is unreachable. All other shards have still been processed.
     pub async fn remove_expired(&self) -> Result<u32, StoreError> {
         // Deliveries use the cached level, so that they never wait for the directory.
-        self.feature_level_for(LEVEL_PARTS).await?;
+        self.inner.groups.feature_level_for(LEVEL_HIGHEST).await?;
         self.for_each_shard(|shard| self.remove_expired_of(shard))
             .await
     }
@@ -88,7 +86,7 @@ impl StoreClient {
                 return Ok(0);
             }
         }
-        if !self.is_at_level(LEVEL_SHARING).await? {
+        if !self.is_enabled(Feature::EarlyBodyRemoval).await? {
             return Ok(0);
         }
         let mut from: Option<Timestamp> = None;

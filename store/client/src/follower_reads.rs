@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use mailrook_cluster::ConsensusGroup;
-use mailrook_mailbox::{LEVEL_SHORT_READS, ShardAnswer, ShardQuery, execute_query};
+use mailrook_mailbox::{ShardAnswer, ShardQuery, execute_query};
 use mailrook_store_api::StoreError;
-use mailrook_types::{ShardId, SystemFlags, Uid, UidSet};
+use mailrook_types::{Feature, ShardId, SystemFlags, Uid, UidSet};
 
 use crate::{StoreClient, read_offload::is_long_query};
 
@@ -39,7 +39,8 @@ impl StoreClient {
     /// Returns this node's replica, if another node is the leader and can tell which messages exist.
     fn local_follower(&self, shard: ShardId) -> Option<Arc<dyn ConsensusGroup>> {
         let groups = &self.inner.groups;
-        let follows = groups.remote_leader(shard).is_some() && self.has_reached(LEVEL_SHORT_READS);
+        let follows =
+            groups.remote_leader(shard).is_some() && self.has_reached(Feature::ShortReads);
         follows.then(|| groups.local_replica(shard))?
     }
 

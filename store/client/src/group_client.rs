@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 use crate::{
     change_stream::ChangeStreamRequest,
+    feature_level::FeatureLevelCache,
     group_routes::{CallTarget, GroupRoutes, StoreClientDependencies},
     read_offload::{ReadPool, is_long_query},
     stalled_calls::StallTracker,
@@ -33,6 +34,7 @@ pub(crate) struct GroupClient {
     routes: GroupRoutes,
     deadline: Duration,
     pub(crate) reads: ReadPool,
+    pub(crate) level: FeatureLevelCache,
 }
 
 /// Backoff before a retry. An election takes tens of milliseconds, and the maximum bounds the delay
@@ -80,6 +82,7 @@ impl GroupClient {
             routes: GroupRoutes::new(connectivity),
             deadline,
             reads: ReadPool::default(),
+            level: FeatureLevelCache::default(),
         }
     }
 
@@ -165,6 +168,7 @@ impl GroupClient {
         shard: ShardId,
         command: &ShardCommand,
     ) -> Result<ShardReply, StoreError> {
+        self.check_sendable(command.required_feature()).await?;
         let reply = self.propose(shard, command.encode().into()).await?;
         ShardReply::decode(&reply).map_err(internal)
     }
@@ -174,6 +178,7 @@ impl GroupClient {
         shard: ShardId,
         query: &ShardQuery,
     ) -> Result<ShardAnswer, StoreError> {
+        self.check_sendable(query.required_feature()).await?;
         if let Some(answer) = read_local_chunks(self, shard, query).await {
             return Ok(answer);
         }
@@ -209,6 +214,7 @@ impl GroupClient {
     /// Sends an idempotent command, which needs no operation ID, to the meta group. A refusal is an
     /// internal error.
     pub(crate) async fn write_meta<T>(&self, call: &MetaCommandCall<T>) -> Result<T, StoreError> {
+        self.check_sendable(call.request.required_feature()).await?;
         let reply = self
             .propose(ShardId::META, call.request.encode().into())
             .await?;

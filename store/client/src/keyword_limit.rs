@@ -1,11 +1,9 @@
 //! Reclaiming of unused keywords when a mailbox hits its keyword limit, which also counts keywords
 //! that no message has any more.
 
-use mailrook_mailbox::{
-    AccountOperation, AccountOperationReply, CommandRefusal, LEVEL_KEYWORD_RECLAIM,
-};
+use mailrook_mailbox::{AccountOperation, AccountOperationReply, CommandRefusal};
 use mailrook_store_api::OperationTracker;
-use mailrook_types::AccountId;
+use mailrook_types::{AccountId, Feature};
 
 use crate::StoreClient;
 
@@ -28,7 +26,7 @@ impl StoreClient {
             }
             Ok(_) => (false, false),
         };
-        if !met_limit || !matches!(self.is_at_level(LEVEL_KEYWORD_RECLAIM).await, Ok(true)) {
+        if !met_limit || !matches!(self.is_enabled(Feature::KeywordReclaim).await, Ok(true)) {
             return false;
         }
         let op = sequence.begin_operation();

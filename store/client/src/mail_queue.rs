@@ -11,16 +11,15 @@ use futures::{FutureExt, future};
 use mailrook_cluster::{ConsensusGroup, simulation};
 use mailrook_mailbox::{
     BodyChunk, BodySource, CommandRefusal, DeduplicationKey, EnqueueAckConfirmation,
-    EnqueueCommand, JobClaimRequest, JobReportOutcome, LEVEL_CUSTODY, LEVEL_EMAILS,
-    LEVEL_IRREGULAR_ADDRESSES, LEVEL_JOINT_REPORTS, LEVEL_LATE_TRANSMISSIONS, LEVEL_QUEUE,
-    LEVEL_QUEUE_LOG_IDS, QueueAnswer, QueueCommand, QueueQuery, QueueQueryCall, QueueReply,
-    StripCustody, deduplication_slot, queue_command, queue_query, shard_command, shard_query,
+    EnqueueCommand, JobClaimRequest, JobReportOutcome, QueueAnswer, QueueCommand, QueueQuery,
+    QueueQueryCall, QueueReply, StripCustody, deduplication_slot, queue_command, queue_query,
+    shard_command, shard_query,
 };
 use mailrook_store_api::{
     EnqueueReceipt, JobReportWithDsn, MailQueue, OutgoingMessage, QueueCalls, StoreError,
     StoreFuture, Transmission, TransmissionBegin,
 };
-use mailrook_types::{BlobHash, Call, ShardId, Timestamp};
+use mailrook_types::{BlobHash, Call, Feature, ShardId, Timestamp};
 
 use crate::{
     StoreClient,
@@ -40,28 +39,19 @@ impl StoreClient {
         shard: ShardId,
         mut command: QueueCommand,
     ) -> Result<Result<QueueReply, CommandRefusal>, StoreError> {
-        match command {
-            QueueCommand::Hold { .. } if self.is_at_level(LEVEL_CUSTODY).await? => {}
-            _ if command.requires_custody() => self.require_custody().await?,
-            QueueCommand::Recall(_) => self.require_level(LEVEL_EMAILS, "undo send").await?,
-            _ => self.require_queue().await?,
+        if matches!(command, QueueCommand::Hold { .. })
+            && !self.is_enabled(Feature::Custody).await?
+        {
+            command.strip_custody();
         }
+        let feature = command.required_feature();
+        self.inner.groups.defer_without(feature).await?;
         // The cached level suffices: a caller that depends on custody has asked for it before.
-        if !self.has_reached(LEVEL_CUSTODY) {
+        if !self.has_reached(Feature::Custody) {
             command.strip_custody();
         }
         let call = shard_command::queue(command);
         self.inner.groups.write_shard(shard, &call).await
-    }
-
-    /// Fails unless the cluster's feature level includes the queue.
-    async fn require_queue(&self) -> Result<(), StoreError> {
-        self.require_level(LEVEL_QUEUE, "the outbound queue").await
-    }
-
-    async fn require_custody(&self) -> Result<(), StoreError> {
-        self.require_level(LEVEL_CUSTODY, "keeping undeliverable mail")
-            .await
     }
 
     /// Fails unless all nodes can read the message's addresses.
@@ -72,31 +62,10 @@ impl StoreClient {
         {
             return Ok(());
         }
-        let what = "queueing mail with non-standard addresses";
-        self.require_level(LEVEL_IRREGULAR_ADDRESSES, what).await
-    }
-
-    async fn require_level(&self, needed: u32, what: &str) -> Result<(), StoreError> {
-        let level = self.feature_level_for(needed).await?;
-        if level >= needed {
-            return Ok(());
-        }
-        Err(StoreError::Unavailable(format!(
-            "{what} needs feature level {needed}, but the cluster is at level {level}: every node \
-             must run a version that supports it"
-        )))
-    }
-
-    /// Fails unless all nodes support this queue query.
-    async fn require_query_level(&self, query: &QueueQuery) -> Result<(), StoreError> {
-        match query {
-            QueueQuery::LogIds(_) | QueueQuery::MessagesByLogId { .. } => {
-                let what = "looking up queued mail by its log ID";
-                self.require_level(LEVEL_QUEUE_LOG_IDS, what).await
-            }
-            QueueQuery::Undeliverable { .. } => self.require_custody().await,
-            _ => self.require_queue().await,
-        }
+        self.inner
+            .groups
+            .defer_without(Feature::IrregularAddresses)
+            .await
     }
 
     async fn enqueue_now(
@@ -134,12 +103,12 @@ impl StoreClient {
         mark: u128,
         claim: Option<&JobClaimRequest>,
     ) -> Result<Result<EnqueueReceipt, CommandRefusal>, StoreError> {
-        self.require_queue().await?;
+        self.inner.groups.defer_without(Feature::Queue).await?;
         self.require_address_level(mail).await?;
         let mut sequence = self.borrow_operation_sequence().await?;
         let op = sequence.begin_operation();
         let level = self.detail_level().await;
-        let transmission = transmission.filter(|_| level >= LEVEL_LATE_TRANSMISSIONS);
+        let transmission = transmission.filter(|_| level >= Feature::LateTransmissions.level());
         let mut begun = None;
         for _ in 0..REPAIR_ATTEMPTS_MAX {
             let source = self.send_body(shard, &mail.message).await?;
@@ -249,7 +218,7 @@ impl StoreClient {
         if let Some(call) = source
             .as_ref()
             .and_then(|source| report.to_joint_report(source))
-            && self.is_at_level(LEVEL_JOINT_REPORTS).await?
+            && self.is_enabled(Feature::JointReports).await?
         {
             let outcomes = self.write_queue(shard, call).await?;
             return Ok(JobReportWithDsn::combined_outcome(&outcomes));
@@ -333,11 +302,11 @@ fn random_delivery_key(mark: u128) -> DeduplicationKey {
 
 impl MailQueue for StoreClient {
     fn is_ready(&self) -> StoreFuture<'_, bool> {
-        self.is_at_level(LEVEL_QUEUE).boxed()
+        self.is_enabled(Feature::Queue).boxed()
     }
 
     fn has_custody(&self) -> StoreFuture<'_, bool> {
-        self.is_at_level(LEVEL_CUSTODY).boxed()
+        self.is_enabled(Feature::Custody).boxed()
     }
 
     fn enqueue(
@@ -398,7 +367,7 @@ impl MailQueue for StoreClient {
         async move {
             let call = queue_query::next_claim_time();
             if let Some(replica) = self.inner.groups.local_replica(shard) {
-                self.require_query_level(&call.request).await?;
+                self.inner.groups.defer_without(Feature::Queue).await?;
                 // A damaged replica keeps running until its repair: the leader answers instead.
                 if let Ok(next) =
                     read_from_replica(&self.inner.groups.reads, &replica, call.clone()).await
@@ -421,7 +390,8 @@ impl MailQueue for StoreClient {
 
     fn queue_query(&self, shard: ShardId, query: QueueQuery) -> StoreFuture<'_, QueueAnswer> {
         async move {
-            self.require_query_level(&query).await?;
+            let feature = query.required_feature();
+            self.inner.groups.defer_without(feature).await?;
             let call = shard_query::queue(query);
             self.inner.groups.read_shard(shard, &call).await
         }

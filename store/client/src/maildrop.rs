@@ -1,9 +1,8 @@
 //! Locking of POP3 maildrops.
 
-use mailrook_mailbox::{
-    CommandRefusal, LEVEL_POP3_LOCK, MaildropLockCommand, MaildropLockReply, shard_command,
-};
+use mailrook_mailbox::{CommandRefusal, MaildropLockCommand, MaildropLockReply, shard_command};
 use mailrook_store_api::{MaildropLockOutcome, StoreError};
+use mailrook_types::Feature;
 
 use crate::{
     StoreClient,
@@ -17,7 +16,7 @@ impl StoreClient {
         &self,
         command: MaildropLockCommand,
     ) -> Result<Result<MaildropLockOutcome, CommandRefusal>, StoreError> {
-        if !self.is_at_level(LEVEL_POP3_LOCK).await? {
+        if !self.is_enabled(Feature::MaildropLocks).await? {
             return Ok(Ok(MaildropLockOutcome::NotSupportedYet));
         }
         let account = command.account;

@@ -6,10 +6,8 @@ use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_mailbox::{
     AccountCommand, AccountOperation, AccountOperationCall, AccountOperationReply, AppendResult,
-    BodyChunk, CommandRefusal, DeliveryAckConfirmation, DeliveryOutcome, LEVEL_ADOPTION,
-    LEVEL_CONTACTS, LEVEL_EMAILS, LEVEL_RESTORE, LEVEL_SHARING, LEVEL_SPECIAL_USE,
-    LEVEL_TRASH_ROOM, MailboxRef, MaildropLockCommand, ReplacementMessage, ShardAnswer, ShardQuery,
-    account_operation,
+    BodyChunk, CommandRefusal, DeliveryAckConfirmation, DeliveryOutcome, MailboxRef,
+    MaildropLockCommand, ReplacementMessage, ShardAnswer, ShardQuery, account_operation,
     limits::{CARD_BATCH_BYTES_MAX, CARD_BATCH_MAX},
     shard_command, shard_query,
 };
@@ -18,7 +16,7 @@ use mailrook_store_api::{
     MaildropLockOutcome, Mailstore, MessageLocation, OperationFingerprint, OperationTracker,
     PreparedActions, RestoreRequest, SearchIndex, StoreError, StoreFuture, copy_body_range,
 };
-use mailrook_types::{AccountId, BlobHash, Call, OperationId, UidSet};
+use mailrook_types::{AccountId, BlobHash, Call, Feature, OperationId, UidSet};
 
 use crate::{StoreClient, account_load::answer_bytes, upload::StoredMessageParts};
 
@@ -29,8 +27,6 @@ pub(crate) const REPAIR_ATTEMPTS_MAX: usize = 3;
 // A batch of contact cards, with 64 bytes for each one's key and versions, must fit in a Raft log entry.
 const _: () =
     assert!(CARD_BATCH_BYTES_MAX + CARD_BATCH_MAX * 64 <= mailrook_cluster::COMMAND_BYTES_MAX);
-
-const ADOPTION_NEEDS: &str = "import and migration need";
 
 impl StoreClient {
     /// Executes an operation on the account's shard.
@@ -86,60 +82,22 @@ impl StoreClient {
         &self,
         change: AccountOperation,
     ) -> Result<Result<AccountOperation, CommandRefusal>, StoreError> {
-        if matches!(change, AccountOperation::Annotate { .. })
-            && !self.is_at_level(LEVEL_SHARING).await?
-        {
-            let subject = "annotations need";
-            return Ok(Err(below_level(subject, LEVEL_SHARING)));
-        }
-        if matches!(change, AccountOperation::RestoreNumbers { .. })
-            && !self.is_at_level(LEVEL_RESTORE).await?
-        {
-            let subject = "restoring UIDs from a backup needs";
-            return Ok(Err(below_level(subject, LEVEL_RESTORE)));
-        }
-        let needs_emails = matches!(
-            change,
-            AccountOperation::UpdateEmails(_)
-                | AccountOperation::IndexEmails(_)
-                | AccountOperation::DestroyMailbox { .. }
-        );
-        if needs_emails && !self.is_at_level(LEVEL_EMAILS).await? {
-            let subject = "updating emails by ID needs";
-            return Ok(Err(below_level(subject, LEVEL_EMAILS)));
-        }
-        if matches!(change, AccountOperation::SetSpecialUse { .. })
-            && !self.is_at_level(LEVEL_SPECIAL_USE).await?
-        {
-            let subject = "changing the special use of a mailbox needs";
-            return Ok(Err(below_level(subject, LEVEL_SPECIAL_USE)));
-        }
-        if matches!(change, AccountOperation::Adopt(_)) && !self.is_at_level(LEVEL_ADOPTION).await?
-        {
-            return Ok(Err(below_level(ADOPTION_NEEDS, LEVEL_ADOPTION)));
-        }
-        if matches!(change, AccountOperation::Contacts(_))
-            && !self.is_at_level(LEVEL_CONTACTS).await?
-        {
-            return Ok(Err(below_level("contacts need", LEVEL_CONTACTS)));
-        }
-        let is_copy = matches!(change, AccountOperation::CopyWithTrashRoom { .. });
-        if !(is_copy || change.has_wildcard_names()) || self.is_at_level(LEVEL_TRASH_ROOM).await? {
+        let Err(disabled) = self.require(change.required_feature()).await? else {
             return Ok(Ok(change));
-        }
-        if change.has_wildcard_names() {
-            let subject = "names with '*' or '%' need";
-            return Ok(Err(below_level(subject, LEVEL_TRASH_ROOM)));
-        }
-        Ok(Ok(match change {
-            AccountOperation::CopyWithTrashRoom { mailbox, uids, to } => AccountOperation::Copy {
-                mailbox,
-                uids,
-                to,
-                remove_originals: false,
-            },
-            other => other,
-        }))
+        };
+        Ok(match change {
+            AccountOperation::CopyWithTrashRoom { mailbox, uids, to }
+                if disabled.0 == Feature::TrashRoom =>
+            {
+                Ok(AccountOperation::Copy {
+                    mailbox,
+                    uids,
+                    to,
+                    remove_originals: false,
+                })
+            }
+            _ => Err(disabled.into()),
+        })
     }
 
     pub(crate) async fn send_change(
@@ -226,7 +184,7 @@ impl StoreClient {
         operation: impl Fn(ReplacementMessage) -> AccountOperationCall<AppendResult>,
     ) -> Result<Result<AppendResult, CommandRefusal>, StoreError> {
         let is_wild = matches!(mailbox, MailboxRef::Name(name) if name.has_wildcards());
-        if is_wild && !self.is_at_level(LEVEL_TRASH_ROOM).await? {
+        if is_wild && !self.is_enabled(Feature::WildcardNames).await? {
             return Ok(Err(CommandRefusal::NoSuchMailbox));
         }
         let bytes = messages.iter().map(|of| of.message.stored_len()).sum();
@@ -265,7 +223,7 @@ impl StoreClient {
         account: AccountId,
         restore: RestoreRequest,
     ) -> Result<Result<AppendResult, CommandRefusal>, StoreError> {
-        let keeps_uids = self.is_at_level(LEVEL_RESTORE).await?;
+        let keeps_uids = self.is_enabled(Feature::RestoredUids).await?;
         let intent = OperationFingerprint::from_restore(account, &restore);
         let uids: UidSet = restore.messages.iter().map(|of| of.uid).collect();
         let messages: Vec<_> = (restore.messages.iter())
@@ -292,8 +250,8 @@ impl StoreClient {
         account: AccountId,
         request: AdoptionRequest,
     ) -> Result<Result<AccountOperationReply, CommandRefusal>, StoreError> {
-        if !self.is_at_level(LEVEL_ADOPTION).await? {
-            return Ok(Err(below_level(ADOPTION_NEEDS, LEVEL_ADOPTION)));
+        if let Err(disabled) = self.require(Feature::Adoption).await? {
+            return Ok(Err(disabled.into()));
         }
         let parts: Vec<_> = (request.messages.iter())
             .map(|(_, message, flags, internal_date)| StoredMessageParts {
@@ -326,16 +284,11 @@ impl StoreClient {
         replaced: MessageLocation,
         append: AppendRequest,
     ) -> Result<Result<AppendResult, CommandRefusal>, StoreError> {
-        match self.is_at_level(LEVEL_SHARING).await? {
-            true => {
-                self.append_now(sequence, account, Some(replaced), append)
-                    .await
-            }
-            false => Ok(Err(below_level(
-                "replacing a message in one step needs",
-                LEVEL_SHARING,
-            ))),
+        if let Err(disabled) = self.require(Feature::Replace).await? {
+            return Ok(Err(disabled.into()));
         }
+        self.append_now(sequence, account, Some(replaced), append)
+            .await
     }
 
     async fn query_now(
@@ -343,6 +296,8 @@ impl StoreClient {
         account: AccountId,
         query: ShardQuery,
     ) -> Result<ShardAnswer, StoreError> {
+        let feature = query.required_feature();
+        self.inner.groups.check_sendable(feature).await?;
         let (mut mended, mut move_wait) = (0, self.begin_move_wait());
         while mended < REPAIR_ATTEMPTS_MAX {
             let Some(shard) = self.shard_of(account).await? else {
@@ -408,14 +363,6 @@ impl StoreClient {
         };
         copy_body_range(chunks, first, start, end).map(Bytes::from)
     }
-}
-
-/// Builds the error for a change that requires a higher feature level. `subject` starts the error
-/// message, and must end in "need" or "needs".
-fn below_level(subject: &str, level: impl std::fmt::Display) -> CommandRefusal {
-    CommandRefusal::Limit(format!(
-        "{subject} feature level {level}, which the cluster has once all nodes run this version"
-    ))
 }
 
 /// Error for an account that is in the directory but persistently missing on its shard. This must
@@ -546,11 +493,11 @@ impl Mailstore for StoreClient {
         self.watch_now(account).boxed()
     }
 
-    fn has_feature_level(&self, level: u32) -> StoreFuture<'_, bool> {
-        self.is_at_level(level).boxed()
+    fn has_feature(&self, feature: Feature) -> StoreFuture<'_, bool> {
+        self.is_enabled(feature).boxed()
     }
 
-    fn has_known_feature_level(&self, level: u32) -> StoreFuture<'_, bool> {
-        futures::future::ok(self.has_reached(level)).boxed()
+    fn has_known_feature(&self, feature: Feature) -> StoreFuture<'_, bool> {
+        futures::future::ok(self.has_reached(feature)).boxed()
     }
 }

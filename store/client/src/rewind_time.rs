@@ -1,10 +1,10 @@
 //! Rewinding of the log time after a clock ran ahead.
 
 use mailrook_cluster::CLOCK_JUMP_MIN;
-use mailrook_mailbox::{LEVEL_TIME_REWIND, shard_command};
+use mailrook_mailbox::shard_command;
 use mailrook_meta::meta_command;
 use mailrook_store_api::StoreError;
-use mailrook_types::{ShardId, Timestamp};
+use mailrook_types::{Feature, ShardId, Timestamp};
 
 use crate::{ShardCalls, ShardClient, StoreClient};
 
@@ -21,7 +21,7 @@ impl StoreClient {
             .await;
         let directory = self.rewind_time_of(ShardId::META).await;
         // Announce after a failure too: a retry may no longer find any shard that is ahead.
-        let announced = if !matches!(shards, Ok(0)) && self.is_at_level(LEVEL_TIME_REWIND).await? {
+        let announced = if !matches!(shards, Ok(0)) && self.is_enabled(Feature::TimeRewind).await? {
             self.for_each_shard(|shard| self.announce_rewind(shard))
                 .await
         } else {
@@ -44,12 +44,7 @@ impl StoreClient {
         if !is_ahead(from) {
             return Ok(0);
         }
-        if !self.is_at_level(LEVEL_TIME_REWIND).await? {
-            return Err(StoreError::Unacceptable(format!(
-                "rewinding the Raft log's time needs feature level {LEVEL_TIME_REWIND}, which the \
-                 cluster has once all nodes run this version"
-            )));
-        }
+        self.refuse_without(Feature::TimeRewind).await?;
         if group == ShardId::META {
             self.inner
                 .groups

@@ -10,8 +10,8 @@ use std::{
 
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use mailrook_mailbox::{
-    CommandRefusal, LEVEL_TABLE_RANGES, ShardCommand, SharedTableCommand, SharedTableId,
-    SharedTableOp, SharedTableReply, TablePage, TablePageBuilder,
+    CommandRefusal, ShardCommand, SharedTableCommand, SharedTableId, SharedTableOp,
+    SharedTableReply, TablePage, TablePageBuilder,
     limits::TABLE_ENTRY_BYTES_MAX,
     shard_command,
     shard_query::{self, SlotNotHere},
@@ -19,7 +19,7 @@ use mailrook_mailbox::{
 };
 use mailrook_meta::ShardSlotMap;
 use mailrook_store_api::{OperationTracker, SharedTables, StoreError, StoreFuture};
-use mailrook_types::ShardId;
+use mailrook_types::{Feature, ShardId};
 
 use crate::{
     StoreClient,
@@ -212,7 +212,7 @@ impl StoreClient {
         keys: Range<Vec<u8>>,
         limit: u32,
     ) -> Result<TablePage, StoreError> {
-        let has_ranges = self.is_at_level(LEVEL_TABLE_RANGES).await?;
+        let has_ranges = self.is_enabled(Feature::TableRanges).await?;
         let mut move_wait = self.begin_move_wait();
         let mut map = self.slot_map().await?;
         let mut left: Vec<u16> = map.slots().map(|(slot, _)| slot).collect();

@@ -1,8 +1,7 @@
 //! Changes of Sieve data. A script that does not fit a Raft log entry is uploaded first.
 
 use mailrook_mailbox::{
-    AccountOperation, AccountOperationReply, BodyChunk, CommandRefusal, LEVEL_SIEVE, ScriptText,
-    SieveOperation,
+    AccountOperation, AccountOperationReply, BodyChunk, CommandRefusal, ScriptText, SieveOperation,
 };
 use mailrook_store_api::{OperationTracker, StoreError};
 use mailrook_types::AccountId;
@@ -17,7 +16,8 @@ impl StoreClient {
         account: AccountId,
         operation: SieveOperation,
     ) -> Result<Result<AccountOperationReply, CommandRefusal>, StoreError> {
-        self.require_sieve_level().await?;
+        self.refuse_without(operation.change.required_feature())
+            .await?;
         // An upload is lost if the account moves before the operation is applied.
         for _ in 0..REPAIR_ATTEMPTS_MAX {
             let mut attempt = operation.clone();
@@ -39,15 +39,5 @@ impl StoreClient {
         }
         let text = "the shard repeatedly reported the uploaded script as missing";
         Err(StoreError::Unavailable(text.to_owned()))
-    }
-
-    /// Fails unless all nodes can decode Sieve commands.
-    pub(crate) async fn require_sieve_level(&self) -> Result<(), StoreError> {
-        if self.is_at_level(LEVEL_SIEVE).await? {
-            return Ok(());
-        }
-        Err(StoreError::Unacceptable(format!(
-            "Sieve needs feature level {LEVEL_SIEVE}, which the cluster has once all nodes run this version"
-        )))
     }
 }

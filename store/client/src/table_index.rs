@@ -1,9 +1,9 @@
 //! Backfill of the shards' table indexes.
 
 use mailrook_cluster::RaftRole;
-use mailrook_mailbox::{LEVEL_TABLE_INDEX, has_table_index, shard_command};
+use mailrook_mailbox::{has_table_index, shard_command};
 use mailrook_store_api::StoreError;
-use mailrook_types::ShardId;
+use mailrook_types::{Feature, ShardId};
 
 use crate::{ShardCalls, StoreClient, group_client::internal};
 
@@ -17,7 +17,7 @@ impl StoreClient {
     /// # Errors
     /// A shard is unreachable. All other shards have still been processed.
     pub async fn index_tables(&self) -> Result<u32, StoreError> {
-        if !self.is_at_level(LEVEL_TABLE_INDEX).await? {
+        if !self.is_enabled(Feature::TableIndex).await? {
             return Ok(0);
         }
         self.for_each_shard(|shard| self.index_tables_of(shard))

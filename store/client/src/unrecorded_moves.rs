@@ -6,9 +6,9 @@
 //! finds the account already in place, and corrects the directory.
 
 use mailrook_mailbox::{AccountMoveProgress, AccountMoveStage, shard_query};
-use mailrook_meta::{AccountMove, LEVEL_UNRECORDED_MOVES, meta_command, meta_query};
+use mailrook_meta::{AccountMove, meta_command, meta_query};
 use mailrook_store_api::{DirectoryCalls, StoreError};
-use mailrook_types::{AccountId, ShardId};
+use mailrook_types::{AccountId, Feature, ShardId};
 
 use crate::StoreClient;
 
@@ -38,7 +38,7 @@ impl StoreClient {
         let groups = &self.inner.groups;
         let settings = groups.read_meta(&meta_query::cluster_settings()).await?;
         // The recovered cluster must reach the feature level again first.
-        if settings.feature_level < LEVEL_UNRECORDED_MOVES {
+        if settings.feature_level < Feature::UnrecordedMoves.level() {
             return Ok(None);
         }
         // The last move must be the same before and after the shard is asked: otherwise a move has just ended.

@@ -9,11 +9,11 @@ use std::{borrow::Cow, time::Duration};
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_cluster::simulation;
 use mailrook_mailbox::{
-    AppendBatch, BodyChunk, BodyChunkCodec, BodySource, LEVEL_CUSTODY, LEVEL_PARTS, MailboxRef,
-    NewMessage, ReplacementMessage, SieveActions, StripCustody, UploadChunkCommand, shard_command,
+    AppendBatch, BodyChunk, BodyChunkCodec, BodySource, MailboxRef, NewMessage, ReplacementMessage,
+    SieveActions, StripCustody, UploadChunkCommand, shard_command,
 };
 use mailrook_store_api::{PreparedActions, PreparedMessage, StoreError, to_legacy_chunk};
-use mailrook_types::{Flags, ShardId, Timestamp, UploadId};
+use mailrook_types::{Feature, Flags, ShardId, Timestamp, UploadId};
 use tokio::{sync::Mutex, time::timeout};
 
 use crate::{StoreClient, feature_level::new_body, group_client::internal};
@@ -166,7 +166,7 @@ impl StoreClient {
         let bodies = actions.bodies.iter().zip(sources);
         let bodies = bodies.map(|(message, source)| message.to_new_body(source));
         let mut actions = actions.with_bodies(bodies.collect());
-        if !self.has_reached(LEVEL_CUSTODY) {
+        if !self.has_reached(Feature::Custody) {
             actions.strip_custody();
         }
         Ok(actions)
@@ -177,7 +177,7 @@ impl StoreClient {
         &self,
         message: &'a PreparedMessage,
     ) -> Result<Cow<'a, [BodyChunk]>, StoreError> {
-        if self.has_reached(LEVEL_PARTS) {
+        if self.has_reached(Feature::BodyParts) {
             return Ok(Cow::Borrowed(message.chunks()));
         }
         let mut chunks = Vec::new();

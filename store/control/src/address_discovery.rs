@@ -11,10 +11,10 @@ use mailrook_cluster::{REPEATED_WARNING_INTERVAL, simulation::run_blocking};
 use mailrook_pacing::LogLimiter;
 use mailrook_supervisor::supervise;
 use mailrook_transport::{ClusterNetwork, LinkState, PeerStatus, TlsNetwork};
-use mailrook_types::NodeId;
+use mailrook_types::{Feature, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::{control_call, feature_levels::LEVEL_ADDRESS_EXCHANGE, member_list::MemberList};
+use crate::{control_call, member_list::MemberList};
 
 /// Interval between discovery rounds; the same as the network's reconnect interval.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -129,7 +129,7 @@ impl AddressDiscovery {
     }
 
     async fn ask(&self, informant: Option<NodeId>, lost: &[PeerStatus]) {
-        let is_known = self.member_list.feature_level() >= LEVEL_ADDRESS_EXCHANGE;
+        let is_known = self.member_list.feature_level() >= Feature::AddressExchange.level();
         let Some(informant) = informant.filter(|_| is_known) else {
             return;
         };

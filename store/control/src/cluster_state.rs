@@ -17,12 +17,11 @@ use mailrook_placement::{
 };
 use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError};
 use mailrook_transport::ClusterNetwork;
-use mailrook_types::{NodeId, SHARDS_MAX, ShardId};
+use mailrook_types::{Feature, NodeId, SHARDS_MAX, ShardId};
 use tokio::time::Instant;
 
 use crate::{
     control_call::{self, ControlCallError},
-    feature_levels::LEVEL_HEALTH_REPORTS,
     member_list_digest::MemberListDigest,
     node_report::NodeReport,
 };
@@ -275,9 +274,7 @@ fn allows_replica(record: &ShardPlacement, node: NodeId) -> bool {
 }
 
 /// Returns the records of all nodes, including removed ones, ordered by ID.
-pub(crate) async fn node_records(
-    directory: &dyn AccountDirectory,
-) -> Result<Vec<NodeRecord>, StoreError> {
+pub async fn node_records(directory: &dyn AccountDirectory) -> Result<Vec<NodeRecord>, StoreError> {
     let (mut pages, mut records) = (directory.list(meta_list::nodes()), Vec::new());
     while let Some(page) = pages.next_page().await? {
         // Pages of nodes are limited only by count. Stopping here saves the controller a read
@@ -302,7 +299,7 @@ async fn report(
         return Some((id, NodeReport::from_node(node)));
     }
     let deadline = Instant::now() + REPORT_MAX;
-    if record.levels.highest >= LEVEL_HEALTH_REPORTS {
+    if record.levels.highest >= Feature::HealthReports.level() {
         let call = control_call::report_with_health(members);
         match call.send(&**network, id, deadline).await {
             Ok((report, health, repairs)) => {
@@ -370,7 +367,7 @@ fn groups(
 
 #[cfg(test)]
 mod tests {
-    use mailrook_meta::{FeatureLevels, LEVEL_STORELESS_NODES, StorelessNodeRoles};
+    use mailrook_meta::{FeatureLevels, StorelessNodeRoles};
     use mailrook_placement::{PlacementAction, node_loss_impacts, plan, under_replicated_groups};
     use mailrook_types::Timestamp;
 
@@ -408,7 +405,7 @@ mod tests {
     fn with_fronts() -> ClusterState {
         let levels = FeatureLevels {
             lowest: 1,
-            highest: LEVEL_STORELESS_NODES,
+            highest: Feature::StorelessNodes.level(),
         };
         let roles = StorelessNodeRoles {
             front: true,

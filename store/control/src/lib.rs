@@ -26,7 +26,6 @@ mod controller;
 mod credential_files;
 mod credential_store;
 mod digest;
-mod feature_level_upgrade;
 mod feature_levels;
 mod files;
 mod join;
@@ -55,17 +54,13 @@ pub use ca_rotation::{
     members_awaited,
 };
 pub use certificate_renewer::CertificateRenewer;
-pub use cluster_state::{ClusterState, ReportedGroup, fetch_cluster_state};
+pub use cluster_state::{ClusterState, ReportedGroup, fetch_cluster_state, node_records};
 pub use control_service::{ControlService, ControlServiceContext};
 pub use controller::{ClusterController, PeerAddressRegistry};
 pub use credential_files::NodeCredentialFiles;
 pub use credential_store::{CredentialPresenter, NodeCredentialStatus, NodeCredentialStore};
 pub use digest::{DigestError, ReplicaDigest};
-pub use feature_level_upgrade::{FEATURE_LEVEL_DELAY, highest_common_level};
-pub use feature_levels::{
-    FEATURE_LEVELS, FeatureLevelError, LEVEL_CA_ROTATION, LEVEL_LOST_NODES, LEVEL_RELAYING,
-    LEVEL_SLOT_MOVES, feature_levels_up_to,
-};
+pub use feature_levels::{FEATURE_LEVELS, FeatureLevelError, feature_levels_up_to};
 pub use files::FileError;
 pub use join::{JoinClusterError, JoinResponse, join_cluster};
 pub use mailrook_transport::PeerCallError;

@@ -12,9 +12,8 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, ready};
 use mailrook_cluster::{DamagedNode, Node, simulation};
 use mailrook_kv::{decode, encode};
-use mailrook_mailbox::LEVEL_TIME_REWIND;
 use mailrook_transport::{HandshakePolicy, PeerRejection, PeerRejectionCode};
-use mailrook_types::{NodeId, Timestamp, millis};
+use mailrook_types::{Feature, NodeId, Timestamp, millis};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -31,7 +30,7 @@ enum Introduction {
         wall_ms: i64,
     },
     /// Extended format, sent only while the node is ignoring a clock jump or has an unconfirmed
-    /// one. Requires [`LEVEL_TIME_REWIND`].
+    /// one. Requires [`Feature::TimeRewind`].
     V2 {
         generation: u64,
         /// The node's wall-clock time, excluding the ignored jump.
@@ -195,7 +194,7 @@ impl PeerAdmission {
         };
         let confirming = (others.iter()).filter(|(node, is_steady)| **is_steady && agrees(**node));
         // Below this level, nodes do not report clock jumps.
-        self.member_list.feature_level() >= LEVEL_TIME_REWIND
+        self.member_list.feature_level() >= Feature::TimeRewind.level()
             && 2 * confirming.count() > others.len()
     }
 
@@ -248,7 +247,7 @@ impl HandshakePolicy for PeerAdmission {
         let has_unconfirmed_jump =
             (self.local_node.get()).is_some_and(LocalNode::has_unconfirmed_jump);
         let has_jumped = (ignored_jump_ms != 0 || has_unconfirmed_jump)
-            && self.member_list.feature_level() >= LEVEL_TIME_REWIND;
+            && self.member_list.feature_level() >= Feature::TimeRewind.level();
         encode(&match has_jumped {
             false => Introduction::V1 {
                 generation,
@@ -385,12 +384,10 @@ mod tests {
     use std::sync::Arc;
 
     use mailrook_cluster::{Node, NodeOptions};
-    use mailrook_meta::{
-        FeatureLevels, LEVEL_STORELESS_NODES, NodeRecord, NodeState, StorelessNodeRoles,
-    };
+    use mailrook_meta::{FeatureLevels, NodeRecord, NodeState, StorelessNodeRoles};
     use mailrook_store_client::state_machine_factory;
     use mailrook_transport::{HandshakePolicy, PeerRejection, PeerRejectionCode};
-    use mailrook_types::{NodeId, Timestamp};
+    use mailrook_types::{Feature, NodeId, Timestamp};
 
     use super::{Introduction, PeerAdmission, encode};
     use crate::member_list::MemberList;
@@ -405,7 +402,7 @@ mod tests {
             joined: Timestamp(0),
             levels: FeatureLevels {
                 lowest: 1,
-                highest: LEVEL_STORELESS_NODES,
+                highest: Feature::StorelessNodes.level(),
             },
         }
     }

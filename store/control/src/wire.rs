@@ -37,7 +37,7 @@ pub(crate) enum ControlRequest {
     RenewCertificate(Vec<u8>),
     /// Like [`ControlRequest::DropReplica`], but a healthy replica is deleted instead of
     /// quarantined. Carries the leader's commit position. Requires
-    /// [`LEVEL_REPLICA_REMOVAL`](crate::feature_levels::LEVEL_REPLICA_REMOVAL).
+    /// [`Feature::ReplicaRemoval`](mailrook_types::Feature::ReplicaRemoval).
     RemoveReplica(ShardId, CommitPosition),
     /// Opaque request for a [`PeerService`](crate::PeerService). The response is a
     /// `Result<Vec<u8>, RemoteError>`, so a transport-level refusal can only come from a version
@@ -47,10 +47,10 @@ pub(crate) enum ControlRequest {
     /// member list.
     ReportToController(MemberListDigest),
     /// Requests the [`AddressClaims`](crate::address_book::AddressClaims) for the given nodes.
-    /// Requires [`LEVEL_ADDRESS_EXCHANGE`](crate::feature_levels::LEVEL_ADDRESS_EXCHANGE).
+    /// Requires [`Feature::AddressExchange`](mailrook_types::Feature::AddressExchange).
     Addresses(Vec<NodeId>),
     /// Requests a report followed by the node's health. The controller adds the digest of the member
-    /// list. Requires [`LEVEL_HEALTH_REPORTS`](crate::feature_levels::LEVEL_HEALTH_REPORTS).
+    /// list. Requires [`Feature::HealthReports`](mailrook_types::Feature::HealthReports).
     ReportWithHealth(Option<MemberListDigest>),
 }
 

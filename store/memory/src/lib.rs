@@ -26,15 +26,14 @@ use mailrook_kv::{ApplyResult, KvStore, MemoryStore, ReadView, StateMachine, Wri
 use mailrook_mailbox::{
     AccountAdminOperation, AccountCommand, AccountOperation, AccountOperationReply, AppendBatch,
     AppendResult, BodyChunk, BodySource, CommandRefusal, DeliverCommand, DeliverCommandRecipient,
-    DeliveryAckConfirmation, DeliveryOutcome, LEVEL_EMAILS, LEVEL_LATE_TRANSMISSIONS,
-    MaildropLockCommand, MaildropLockReply, NewMessage, QuotaLimit, ReplacementMessage,
-    ShardAnswer, ShardCommand, ShardCommandCall, ShardQuery, ShardQueryCall, ShardReply,
-    ShardStateMachine, SharedTableCommand, SharedTableId, SharedTableOp, SharedTableReply,
-    SieveActions, StripCustody, TablePage, account_operation, shard_command, shard_query,
+    DeliveryAckConfirmation, DeliveryOutcome, MaildropLockCommand, MaildropLockReply, NewMessage,
+    QuotaLimit, ReplacementMessage, ShardAnswer, ShardCommand, ShardCommandCall, ShardQuery,
+    ShardQueryCall, ShardReply, ShardStateMachine, SharedTableCommand, SharedTableId,
+    SharedTableOp, SharedTableReply, SieveActions, StripCustody, TablePage, account_operation,
+    shard_command, shard_query,
 };
 use mailrook_meta::{
-    AccountRecord, LEVEL_CONDITIONAL_SETTINGS, MetaAnswer, MetaCommand, MetaQuery, MetaReply,
-    MetaStateMachine,
+    AccountRecord, MetaAnswer, MetaCommand, MetaQuery, MetaReply, MetaStateMachine,
 };
 use mailrook_store_api::{
     AccountDirectory, AccountWatch, AppendRequest, DeliveryRequest, MaildropLockOutcome, Mailstore,
@@ -43,7 +42,8 @@ use mailrook_store_api::{
     StoreFuture, TransmissionBegin, copy_body_range,
 };
 use mailrook_types::{
-    AccountId, BlobHash, ModSeq, OperationId, ShardId, StoreClientId, Timestamp, millis,
+    AccountId, BlobHash, Feature, ModSeq, OperationId, ShardId, StoreClientId, Timestamp,
+    feature::LEVEL_HIGHEST, millis,
 };
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -114,9 +114,7 @@ impl Default for MemoryCluster {
         cluster
             .meta_command(&MetaCommand::SetShards(vec![ShardId(1)]))
             .expect("an empty directory accepts its first shard");
-        let highest = MetaCommand::RaiseFeatureLevel {
-            to: LEVEL_CONDITIONAL_SETTINGS,
-        };
+        let highest = MetaCommand::RaiseFeatureLevel { to: LEVEL_HIGHEST };
         cluster
             .meta_command(&highest)
             .expect("an empty directory accepts any level");
@@ -338,7 +336,7 @@ impl MemoryCluster {
 
     fn inline(&self, message: &PreparedMessage) -> mailrook_mailbox::NewMessageBody {
         let mut body = message.to_new_body(BodySource::Inline(message.chunks().to_vec()));
-        if self.0.level.load(Ordering::SeqCst) < LEVEL_EMAILS
+        if self.0.level.load(Ordering::SeqCst) < Feature::Emails.level()
             && let Ok(detail) = ParsedMessageDetail::without_thread_keys(&body.detail)
         {
             body.detail = detail;
@@ -507,7 +505,7 @@ impl MemoryCluster {
     }
 
     fn recognises_late_transmissions(&self) -> bool {
-        self.0.level.load(Ordering::SeqCst) >= LEVEL_LATE_TRANSMISSIONS
+        self.0.level.load(Ordering::SeqCst) >= Feature::LateTransmissions.level()
     }
 
     fn log_time_of(&self, begun: TransmissionBegin) -> Timestamp {
@@ -701,10 +699,10 @@ impl Mailstore for MemoryCluster {
         async move { self.watch_now(account) }.boxed()
     }
 
-    fn has_feature_level(&self, level: u32) -> StoreFuture<'_, bool> {
+    fn has_feature(&self, feature: Feature) -> StoreFuture<'_, bool> {
         async move {
             self.check_reachable()?;
-            Ok(self.0.level.load(Ordering::SeqCst) >= level)
+            Ok(self.0.level.load(Ordering::SeqCst) >= feature.level())
         }
         .boxed()
     }

@@ -5,15 +5,14 @@ use std::sync::atomic::Ordering;
 use futures::FutureExt;
 use mailrook_mailbox::{
     BodyChunk, BodySource, CommandRefusal, DeduplicationKey, EnqueueAckConfirmation,
-    EnqueueCommand, JobClaimRequest, JobReportOutcome, LEVEL_CUSTODY, QueueAnswer, QueueCommand,
-    QueueCommandCall, QueueQuery, QueueReply, StripCustody, queue_command, shard_command,
-    shard_query,
+    EnqueueCommand, JobClaimRequest, JobReportOutcome, QueueAnswer, QueueCommand, QueueCommandCall,
+    QueueQuery, QueueReply, StripCustody, queue_command, shard_command, shard_query,
 };
 use mailrook_store_api::{
     EnqueueReceipt, JobReportWithDsn, MailQueue, OutgoingMessage, PreparedMessage, StoreError,
     StoreFuture, Transmission, TransmissionBegin,
 };
-use mailrook_types::{BlobHash, ShardId};
+use mailrook_types::{BlobHash, Feature, FeatureDisabled, ShardId};
 
 use super::MemoryCluster;
 
@@ -29,15 +28,15 @@ fn refused(refusal: CommandRefusal) -> StoreError {
 
 impl MemoryCluster {
     pub(super) fn supports_custody(&self) -> bool {
-        self.0.level.load(Ordering::SeqCst) >= LEVEL_CUSTODY
+        self.0.level.load(Ordering::SeqCst) >= Feature::Custody.level()
     }
 
     fn require_custody(&self) -> Result<(), StoreError> {
         match self.supports_custody() {
             true => Ok(()),
-            false => Err(StoreError::Unavailable(format!(
-                "keeping undeliverable mail needs feature level {LEVEL_CUSTODY}"
-            ))),
+            false => Err(StoreError::Unavailable(
+                FeatureDisabled(Feature::Custody).to_string(),
+            )),
         }
     }
 

@@ -3,14 +3,6 @@
 use mailrook_types::{AccountId, ShardId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// Minimum feature level for moving accounts between shards.
-pub const LEVEL_ACCOUNT_MOVES: u32 = 5;
-
-/// Feature level from which shards support recovering accounts whose moves are missing from a
-/// recovered directory. From this level on, long-pending moves also no longer block the removal of
-/// finished ones.
-pub const LEVEL_UNRECORDED_MOVES: u32 = 7;
-
 /// Maximum number of accounts in one [`MoveAccounts`](crate::MetaCommand::MoveAccounts).
 pub const MOVES_PER_COMMAND_MAX: usize = 1_000;
 

@@ -23,11 +23,9 @@ pub const LIST_MAX: u32 = 1000;
 /// sender addresses granted to it.
 pub const SENDERS_MAX: usize = 200;
 
-/// Feature level from which nodes read the directory under a lease.
-pub const LEVEL_READ_LEASES: u32 = 13;
-
-/// Returns the directory's revision, which increases with every change. From [`LEVEL_READ_LEASES`]
-/// on, it also increases across a recovery.
+/// Returns the directory's revision, which increases with every change. From
+/// [`Feature::ReadLeases`](mailrook_types::Feature::ReadLeases) on, it also increases across a
+/// recovery.
 pub fn directory_revision(view: &dyn ReadView) -> Result<u64, KvError> {
     Tables(view).counter(key::REVISION)
 }

@@ -5,9 +5,6 @@ use std::fmt;
 use mailrook_types::Address;
 use serde::{Deserialize, Serialize};
 
-/// Minimum feature level for external back ends, and for accounts whose mail is on one.
-pub const LEVEL_BACKENDS: u32 = 13;
-
 /// Maximum number of external back ends: enough for a relay with one back end per customer.
 pub const BACKENDS_MAX: u64 = 1000;
 

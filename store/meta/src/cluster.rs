@@ -2,15 +2,16 @@
 
 use std::{fmt, time::Duration};
 
+use mailrook_types::Feature;
 use serde::{Deserialize, Serialize};
 
-use crate::{HEAL_AFTER_MAX, HEAL_AFTER_MIN, LEVEL_STORELESS_NODES, MetaRefusal};
-
-/// Minimum feature level for a preferred leader zone and for automatic account rebalancing.
-pub const LEVEL_SITES: u32 = 13;
+use crate::{HEAL_AFTER_MAX, HEAL_AFTER_MIN, MetaRefusal};
 
 /// Setting with the name of the zone that is preferred for leaders.
 pub const SETTING_PREFERRED_ZONE: &str = "preferred-zone";
+
+/// Setting with the elapsed part of the delay before the feature level rises.
+pub const SETTING_UPGRADE_PROGRESS: &str = "upgrade-progress";
 
 /// Cluster-wide settings: replication factor, repair delay and feature level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +38,11 @@ impl Default for ClusterSettings {
 }
 
 impl ClusterSettings {
+    /// True if the feature level has never been raised, as in a new directory.
+    pub fn is_at_first_level(&self) -> bool {
+        self.feature_level == ClusterSettings::default().feature_level
+    }
+
     /// Checks the number of replicas per group.
     ///
     /// # Errors
@@ -72,12 +78,14 @@ impl ClusterSettings {
     /// # Errors
     /// The feature level is too low.
     pub fn check_storeless_nodes(&self) -> Result<(), MetaRefusal> {
-        if self.feature_level >= LEVEL_STORELESS_NODES {
+        if self.feature_level >= Feature::StorelessNodes.level() {
             return Ok(());
         }
+        // The state machine replies with this text, so it must be the same in every version.
         Err(MetaRefusal::Invalid(format!(
-            "nodes without the store role need feature level {LEVEL_STORELESS_NODES}, and the cluster is at {}: once every node \
+            "nodes without the store role need feature level {}, and the cluster is at {}: once every node \
              runs a version that knows it, say `mailrook cluster upgrade`",
+            Feature::StorelessNodes.level(),
             self.feature_level
         )))
     }

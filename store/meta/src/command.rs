@@ -9,13 +9,6 @@ use crate::{
     encoding::{EncodedAccount, EncodedDomain},
 };
 
-/// Minimum feature level for app passwords and second factors, and for the scopes
-/// [`CredentialScope::Jmap`] and [`CredentialScope::Browser`].
-pub const LEVEL_APP_PASSWORDS: u32 = 12;
-
-/// Minimum feature level for [`MetaCommand::CompareAndPutSetting`].
-pub const LEVEL_CONDITIONAL_SETTINGS: u32 = 14;
-
 /// Command with an operation ID. It is executed once, and retries get the same reply, including
 /// refusals.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -299,7 +292,8 @@ pub enum MetaCommand {
     },
     /// Like [`AnnounceNode`](MetaCommand::AnnounceNode), for a node without the store role. The
     /// node must have no replicas left. Needs
-    /// [`LEVEL_STORELESS_NODES`](crate::LEVEL_STORELESS_NODES), as does `JoinStorelessNode`.
+    /// [`Feature::StorelessNodes`](mailrook_types::Feature::StorelessNodes), as does
+    /// `JoinStorelessNode`.
     AnnounceStorelessNode {
         /// Description of the node.
         node: NodeDescription,
@@ -317,7 +311,7 @@ pub enum MetaCommand {
     },
     /// Turns an account's second factor on or off. While it is on, passwords without scopes are
     /// valid only for [`CredentialScope::Browser`], which prompts for the second factor. Needs
-    /// [`LEVEL_APP_PASSWORDS`], as does the next command.
+    /// [`Feature::AppPasswords`](mailrook_types::Feature::AppPasswords), as does the next command.
     SetSecondFactor {
         /// Address of the account.
         address: Address,
@@ -332,7 +326,7 @@ pub enum MetaCommand {
         code_hash: [u8; 32],
     },
     /// Ends all sessions of an account; its passwords stay valid. Needs
-    /// [`LEVEL_REVOCATIONS`](crate::LEVEL_REVOCATIONS), as does `RecheckSessions`.
+    /// [`Feature::Revocations`](mailrook_types::Feature::Revocations), as does `RecheckSessions`.
     RevokeSessions(AccountId),
     /// Adds an account to the revocation log and changes nothing else. Sent after one of the
     /// account's browser sessions was deleted from a shard.
@@ -352,7 +346,7 @@ pub enum MetaCommand {
     },
     /// Adds an external back end, or replaces its settings provided that they have not changed
     /// since they were read. Answered by [`MetaReply::Epoch`](crate::MetaReply::Epoch). Needs
-    /// [`LEVEL_BACKENDS`](crate::LEVEL_BACKENDS), as do the next four commands.
+    /// [`Feature::Backends`](mailrook_types::Feature::Backends), as do the next four commands.
     PutBackend {
         /// The settings.
         backend: Box<Backend>,
@@ -391,7 +385,7 @@ pub enum MetaCommand {
     },
     /// Replaces the verifier of a password, unless it has changed since it was read. The password
     /// keeps its version, so no session ends. Needs
-    /// [`LEVEL_FOREIGN_PASSWORDS`](crate::LEVEL_FOREIGN_PASSWORDS).
+    /// [`Feature::ForeignPasswords`](mailrook_types::Feature::ForeignPasswords).
     ReplaceVerifier {
         /// The account.
         account: AccountId,
@@ -404,10 +398,11 @@ pub enum MetaCommand {
     },
     /// Applies all changes to policy records, or none. Answered by
     /// [`MetaReply::PoliciesChanged`](crate::MetaReply::PoliciesChanged). Needs
-    /// [`LEVEL_POLICIES`](crate::LEVEL_POLICIES).
+    /// [`Feature::Policies`](mailrook_types::Feature::Policies).
     ChangePolicies(Vec<PolicyChange>),
     /// Makes a new or empty domain an alias of another. Needs
-    /// [`LEVEL_DOMAIN_ALIASES`](crate::LEVEL_DOMAIN_ALIASES), as do the next two commands.
+    /// [`Feature::DomainAliases`](mailrook_types::Feature::DomainAliases), as do the next two
+    /// commands.
     AddDomainAlias {
         /// The alias domain.
         alias: Domain,
@@ -435,7 +430,7 @@ pub enum MetaCommand {
     /// Applies transactions in order, unless another command of this kind was applied since the
     /// epoch was read, and increments the epoch. A refused transaction does not stop the others.
     /// Answered by [`MetaReply::Transacted`](crate::MetaReply::Transacted). Needs
-    /// [`LEVEL_TRANSACTIONS`](crate::LEVEL_TRANSACTIONS).
+    /// [`Feature::Transactions`](mailrook_types::Feature::Transactions).
     Transact {
         /// [Epoch](crate::transaction_epoch) that was read before the records.
         epoch_before: u64,
@@ -444,7 +439,7 @@ pub enum MetaCommand {
     },
     /// Sets or removes a setting if it has the expected value. Otherwise answered by
     /// [`MetaReply::SettingConflict`](crate::MetaReply::SettingConflict). Needs
-    /// [`LEVEL_CONDITIONAL_SETTINGS`].
+    /// [`Feature::ConditionalSettings`](mailrook_types::Feature::ConditionalSettings).
     CompareAndPutSetting {
         /// Name of the setting.
         name: String,
@@ -454,7 +449,7 @@ pub enum MetaCommand {
         value: Option<Vec<u8>>,
     },
     /// Gives a password a new version, which ends its sessions, unless it has changed since it was
-    /// read. Needs [`LEVEL_ACCESS`](crate::LEVEL_ACCESS).
+    /// read. Needs [`Feature::PasswordRenewal`](mailrook_types::Feature::PasswordRenewal).
     RenewCredential {
         /// The account.
         account: AccountId,
@@ -468,58 +463,6 @@ pub enum MetaCommand {
 }
 
 impl MetaCommand {
-    /// True if the command needs [`LEVEL_DOMAIN_ALIASES`](crate::LEVEL_DOMAIN_ALIASES).
-    pub fn needs_domain_alias_level(&self) -> bool {
-        matches!(
-            self,
-            MetaCommand::AddDomainAlias { .. }
-                | MetaCommand::RenameDomain { .. }
-                | MetaCommand::RenameAccountWithAlias { .. }
-        )
-    }
-
-    /// True if the command needs [`LEVEL_BACKENDS`](crate::LEVEL_BACKENDS).
-    pub fn is_about_backends(&self) -> bool {
-        matches!(
-            self,
-            MetaCommand::PutBackend { .. }
-                | MetaCommand::RemoveBackend(_)
-                | MetaCommand::SetHome { .. }
-                | MetaCommand::SetDomainBackend { .. }
-                | MetaCommand::AddAccountWithHome { .. }
-        )
-    }
-
-    /// True if versions below [`LEVEL_APP_PASSWORDS`] support the command and its scopes.
-    pub fn is_known_before_app_passwords(&self) -> bool {
-        match self {
-            MetaCommand::SetSecondFactor { .. } | MetaCommand::UseRecoveryCode { .. } => false,
-            MetaCommand::PutCredential { credential, .. }
-            | MetaCommand::AddAccount(NewAccount {
-                credential: Some(credential),
-                ..
-            }) => {
-                let mut scopes = credential.scopes.iter();
-                !scopes
-                    .any(|scope| matches!(scope, CredentialScope::Jmap | CredentialScope::Browser))
-            }
-            _ => true,
-        }
-    }
-
-    /// True if the command needs [`LEVEL_FOREIGN_PASSWORDS`](crate::LEVEL_FOREIGN_PASSWORDS).
-    pub fn concerns_foreign_password(&self) -> bool {
-        match self {
-            MetaCommand::ReplaceVerifier { .. } => true,
-            MetaCommand::PutCredential { credential, .. }
-            | MetaCommand::AddAccount(NewAccount {
-                credential: Some(credential),
-                ..
-            }) => credential.is_inherited() || credential.ldap_id().is_some(),
-            _ => false,
-        }
-    }
-
     /// True if all addresses that the command stores are regular ([`Address::is_strictly_valid`]).
     /// Versions below feature level 9 cannot decode other addresses, and would stop at the command.
     pub fn has_regular_addresses(&self) -> bool {
@@ -595,7 +538,8 @@ pub enum CredentialScope {
     Pop3,
     /// SMTP submission.
     Smtp,
-    /// JMAP without a browser session. Since [`LEVEL_APP_PASSWORDS`], like `Browser`.
+    /// JMAP without a browser session. Since
+    /// [`Feature::AppPasswords`](mailrook_types::Feature::AppPasswords), like `Browser`.
     Jmap,
     /// The web login form, which prompts for the second factor.
     Browser,

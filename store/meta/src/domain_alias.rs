@@ -11,9 +11,6 @@ use mailrook_types::{Address, Domain};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// Minimum feature level for alias domains, and for renames that keep the old name.
-pub const LEVEL_DOMAIN_ALIASES: u32 = 13;
-
 /// Maximum number of alias domains of one domain. Every lookup decodes their names, and every login
 /// lists its addresses in each.
 pub const DOMAIN_ALIASES_MAX: usize = 50;

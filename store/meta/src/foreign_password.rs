@@ -21,9 +21,6 @@ use mailrook_types::Timestamp;
 
 use crate::{AccountRecord, Credential, ExternalHome};
 
-/// Feature level from which foreign and inherited passwords are stored.
-pub const LEVEL_FOREIGN_PASSWORDS: u32 = 13;
-
 /// Name of an account's first password.
 pub(crate) const MAIN: &str = "main";
 

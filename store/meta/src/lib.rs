@@ -23,6 +23,7 @@ mod policy;
 mod policy_log;
 mod query;
 mod reply;
+mod required_feature;
 mod resolve;
 mod restored_cluster;
 mod revocations;
@@ -33,45 +34,38 @@ mod tables;
 mod transaction;
 
 pub use account_move::{
-    AccountCopyProgress, AccountMove, AccountMoveState, FINISHED_MOVES_KEPT, LEVEL_ACCOUNT_MOVES,
-    LEVEL_UNRECORDED_MOVES, MOVES_PER_COMMAND_MAX, PENDING_MOVES_MAX, SETTING_MOVE_RATE,
-    SETTING_MOVES_PAUSED,
+    AccountCopyProgress, AccountMove, AccountMoveState, FINISHED_MOVES_KEPT, MOVES_PER_COMMAND_MAX,
+    PENDING_MOVES_MAX, SETTING_MOVE_RATE, SETTING_MOVES_PAUSED,
 };
-pub use answer::{LEVEL_READ_LEASES, LIST_MAX, SENDERS_MAX, answer_query, directory_revision};
+pub use answer::{LIST_MAX, SENDERS_MAX, answer_query, directory_revision};
 pub use backend::{
     BACKEND_BYTES_MAX, BACKEND_LOGIN_BYTES_MAX, BACKEND_NAME_BYTES_MAX, BACKENDS_MAX, Backend,
     BackendCredentials, BackendDelivery, BackendEndpoint, BackendRecord, BackendSecret, BackendTls,
-    ClientAddressForwarding, DeliveryProtocol, LEVEL_BACKENDS, MasterLoginStyle,
+    ClientAddressForwarding, DeliveryProtocol, MasterLoginStyle,
 };
 pub use calls::{MetaCommandCall, MetaQueryCall, meta_command, meta_list, meta_query};
 pub use cluster::{
-    CaKeyPair, ClusterCaRecord, ClusterSettings, ClusterTrust, LEVEL_SITES, PrivateKeyPem,
-    SETTING_PREFERRED_ZONE,
+    CaKeyPair, ClusterCaRecord, ClusterSettings, ClusterTrust, PrivateKeyPem,
+    SETTING_PREFERRED_ZONE, SETTING_UPGRADE_PROGRESS,
 };
 pub use command::{
     AccountRecord, AliasRecord, Credential, CredentialScope, DomainRecord, IdempotentMetaCommand,
-    LEVEL_APP_PASSWORDS, LEVEL_CONDITIONAL_SETTINGS, MetaCommand, NewAccount,
-    PendingAccountRemoval,
+    MetaCommand, NewAccount, PendingAccountRemoval,
 };
 pub use domain_alias::{
-    DOMAIN_ALIASES_MAX, DomainAliasRefusal, DomainRenameStep, LEVEL_DOMAIN_ALIASES,
-    RENAME_STEP_RECORDS,
+    DOMAIN_ALIASES_MAX, DomainAliasRefusal, DomainRenameStep, RENAME_STEP_RECORDS,
 };
 pub use domain_limits::DomainLimits;
-pub use foreign_password::{ForeignPassword, LEVEL_FOREIGN_PASSWORDS, inherited_verifier};
+pub use foreign_password::{ForeignPassword, inherited_verifier};
 pub use home::{AccountHome, ExternalHome, ExternalRecipient};
 pub use log_entry::decode_log_command;
-pub use node::{
-    FeatureLevels, LEVEL_STORELESS_NODES, NodeDescription, NodeRecord, NodeState,
-    StorelessNodeRoles,
-};
+pub use node::{FeatureLevels, NodeDescription, NodeRecord, NodeState, StorelessNodeRoles};
 pub use placement::{SLOTS_PER_MOVE_MAX, ShardPlacement, ShardSlotMap, SlotMove, TABLE_SLOTS};
 pub use policy::{
-    LEVEL_ACCESS, LEVEL_POLICIES, POLICIES_MAX, POLICY_BYTES_MAX, POLICY_CHANGES_MAX,
-    POLICY_NAME_BYTES_MAX, PolicyChange, PolicyKey, PolicyKind, PolicyRecord, PolicySelection,
-    PolicySubject,
+    POLICIES_MAX, POLICY_BYTES_MAX, POLICY_CHANGES_MAX, POLICY_NAME_BYTES_MAX, PolicyChange,
+    PolicyKey, PolicyKind, PolicyRecord, PolicySelection, PolicySubject,
 };
-pub use policy_log::{LEVEL_POLICY_LOG, POLICY_LOG_ENTRIES, PolicyDelta};
+pub use policy_log::{POLICY_LOG_ENTRIES, PolicyDelta};
 pub use query::{
     AccountAliases, LocalRecipient, LoginAccount, LoginTarget, MetaAnswer, MetaQuery,
     RecipientResolution,
@@ -79,7 +73,7 @@ pub use query::{
 pub use reply::{MetaRefusal, MetaReply};
 pub use resolve::{SETTING_ABUSE, SETTING_POSTMASTER, with_subaddress};
 pub use restored_cluster::forget_machines;
-pub use revocations::{LEVEL_REVOCATIONS, REVOCATIONS_KEPT, Revocations};
+pub use revocations::{REVOCATIONS_KEPT, Revocations};
 pub use second_factor::{SecondFactor, TotpKey};
 pub use shared_scripts::{
     SETTING_SHARED_SCRIPTS_VERSION, SHARED_SCRIPT_BYTES_MAX, SHARED_SCRIPTS_BYTES_MAX,
@@ -94,6 +88,6 @@ pub use state_machine::{
     VERIFIER_BYTES_MAX, ZONE_BYTES_MAX,
 };
 pub use transaction::{
-    AliasTarget, DirectoryEdit, GROUP_MEMBERS_MAX, LEVEL_TRANSACTIONS, SETTING_TRANSACTION_EPOCH,
-    TRANSACTIONS_MAX, Transaction, TransactionEffects, transaction_epoch,
+    AliasTarget, DirectoryEdit, GROUP_MEMBERS_MAX, SETTING_TRANSACTION_EPOCH, TRANSACTIONS_MAX,
+    Transaction, TransactionEffects, transaction_epoch,
 };

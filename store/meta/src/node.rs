@@ -3,9 +3,6 @@
 use mailrook_types::{NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// Minimum feature level for nodes without the store role.
-pub const LEVEL_STORELESS_NODES: u32 = 7;
-
 /// Current or former member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRecord {
@@ -39,7 +36,7 @@ pub enum NodeState {
         at: Timestamp,
     },
     /// The node serves clients, but lacks the store role and holds no replicas. Needs
-    /// [`LEVEL_STORELESS_NODES`].
+    /// [`Feature::StorelessNodes`](mailrook_types::Feature::StorelessNodes).
     Storeless(StorelessNodeRoles),
 }
 

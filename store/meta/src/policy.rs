@@ -8,11 +8,6 @@
 use mailrook_types::{AccountId, Address, Domain, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// Minimum feature level for policy records.
-pub const LEVEL_POLICIES: u32 = 13;
-/// Feature level at which all nodes enforce the kinds from [`PolicyKind::DISPLAY_NAME`] to
-/// [`PolicyKind::NAMESPACES`].
-pub const LEVEL_ACCESS: u32 = 14;
 /// Maximum length of a record's name: two addresses and a label.
 pub const POLICY_NAME_BYTES_MAX: usize = 1024;
 /// Maximum length of a record's value.

@@ -7,9 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{PolicyKey, PolicyKind, PolicyRecord};
 
-/// Feature level from which the log is written.
-pub const LEVEL_POLICY_LOG: u32 = 14;
-
 /// Size of a ring: more than two of the largest commands write, at two entries per replaced record.
 pub const POLICY_LOG_ENTRIES: u64 = 4_096;
 

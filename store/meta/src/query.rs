@@ -111,10 +111,10 @@ pub enum MetaQuery {
     /// Last move of an account. Answered by [`MetaAnswer::LastAccountMove`]. Needs feature level 5.
     LastAccountMove(AccountId),
     /// Second factor of an account. Answered by [`MetaAnswer::SecondFactor`]. Needs
-    /// [`LEVEL_APP_PASSWORDS`](crate::LEVEL_APP_PASSWORDS).
+    /// [`Feature::AppPasswords`](mailrook_types::Feature::AppPasswords).
     SecondFactor(AccountId),
     /// New entries of the revocation log. Answered by [`MetaAnswer::Revocations`]. Needs
-    /// [`LEVEL_REVOCATIONS`](crate::LEVEL_REVOCATIONS).
+    /// [`Feature::Revocations`](mailrook_types::Feature::Revocations).
     Revocations {
         /// [`Revocations::last`] of the previous answer.
         after: Option<u64>,
@@ -131,7 +131,7 @@ pub enum MetaQuery {
     },
     /// Checks whether any login cannot use SCRAM. Answered by
     /// [`MetaAnswer::NeedsPlaintextPasswords`]. Needs
-    /// [`LEVEL_FOREIGN_PASSWORDS`](crate::LEVEL_FOREIGN_PASSWORDS).
+    /// [`Feature::ForeignPasswords`](mailrook_types::Feature::ForeignPasswords).
     NeedsPlaintextPasswords,
     /// Policy records in key order. Answered by [`MetaAnswer::Policies`].
     Policies {
@@ -141,7 +141,8 @@ pub enum MetaQuery {
         after: Option<PolicyKey>,
     },
     /// Domain by name. Answered by [`MetaAnswer::Domains`] with at most one. Needs
-    /// [`LEVEL_DOMAIN_ALIASES`](crate::LEVEL_DOMAIN_ALIASES), as do the next two queries.
+    /// [`Feature::DomainAliases`](mailrook_types::Feature::DomainAliases), as do the next two
+    /// queries.
     Domain(Domain),
     /// Address under which the account or alias for an address in an alias domain is stored.
     /// Answered by [`MetaAnswer::Address`].
@@ -150,10 +151,10 @@ pub enum MetaQuery {
     /// [`MetaAnswer::Addresses`].
     TraversedAliases(Address),
     /// Aliases that lead to an account. Answered by [`MetaAnswer::AccountAliases`]. Needs
-    /// [`LEVEL_ACCESS`](crate::LEVEL_ACCESS).
+    /// [`Feature::AccountAliases`](mailrook_types::Feature::AccountAliases).
     AccountAliases(AccountId),
     /// Changes to the policy records of a kind. Answered by [`MetaAnswer::PolicyChanges`]. Needs
-    /// [`LEVEL_POLICY_LOG`](crate::LEVEL_POLICY_LOG).
+    /// [`Feature::PolicyLog`](mailrook_types::Feature::PolicyLog).
     PolicyChanges {
         /// Kind of the records.
         kind: PolicyKind,

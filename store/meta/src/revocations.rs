@@ -10,9 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{key, tables::Tables};
 
-/// Feature level from which the revocation log is written.
-pub const LEVEL_REVOCATIONS: u32 = 13;
-
 /// Number of entries in the revocation log's ring buffer. Nodes read the log twice a second, so
 /// only a partitioned node falls behind.
 pub const REVOCATIONS_KEPT: u64 = 4096;

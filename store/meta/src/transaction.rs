@@ -11,8 +11,6 @@ use crate::{
     AccountHome, AccountRecord, Credential, NewAccount, PolicyChange, PolicyKey, PolicyKind,
 };
 
-/// Minimum feature level for [`MetaCommand::Transact`](crate::MetaCommand::Transact).
-pub const LEVEL_TRANSACTIONS: u32 = 13;
 /// Maximum number of transactions in one command, so that it does not delay the log.
 pub const TRANSACTIONS_MAX: usize = 250;
 /// Maximum number of targets that a transaction gives an alias: half of the addresses that one
@@ -136,7 +134,8 @@ pub enum AliasTarget {
     Account(AccountId),
     /// The account or alias with this address, which must exist.
     Address(Address),
-    /// An address outside the local domains. Needs [`LEVEL_ACCESS`](crate::LEVEL_ACCESS).
+    /// An address outside the local domains. Needs
+    /// [`Feature::ExtendedLdapSync`](mailrook_types::Feature::ExtendedLdapSync).
     Remote(Address),
 }
 

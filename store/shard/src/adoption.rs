@@ -12,9 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{AclEntry, AclGrantee, MailboxStatus, ReplacementMessage};
 
-/// Feature level since which mail can be adopted.
-pub const LEVEL_ADOPTION: u32 = 13;
-
 /// Fence with which a migration worker claims an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MigrationFence {

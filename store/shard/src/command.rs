@@ -48,7 +48,8 @@ pub enum ShardCommand {
     FreeBodies(Option<Timestamp>),
     /// Delivery of a message that a client transmits. Unlike with [`ShardCommand::Deliver`], a
     /// duplicate is detected even if it arrives after the client has retransmitted the message and
-    /// seen the acknowledgement. Since [`LEVEL_LATE_TRANSMISSIONS`].
+    /// seen the acknowledgement. Since
+    /// [`Feature::LateTransmissions`](mailrook_types::Feature::LateTransmissions).
     DeliverTransmission {
         /// The delivery.
         delivery: DeliverCommand,
@@ -58,14 +59,14 @@ pub enum ShardCommand {
     },
     /// Rewinds the log time to this entry's timestamp after a clock ran ahead, and starts moving
     /// pending deadlines back by the same amount. [`ShardCommand::Tick`] continues the adjustment.
-    /// Since [`LEVEL_TIME_REWIND`].
+    /// Since [`Feature::TimeRewind`](mailrook_types::Feature::TimeRewind).
     RewindTime {
         /// Log time before the command.
         from: Timestamp,
     },
     /// Like [`ShardCommand::DeliverTransmission`], after Sieve scripts have run. Both commands
     /// refuse a recipient whose current scripts have not been run. Since
-    /// [`LEVEL_SIEVE`](crate::LEVEL_SIEVE).
+    /// [`Feature::Sieve`](mailrook_types::Feature::Sieve).
     DeliverWithSieve {
         /// The delivery.
         delivery: DeliverCommand,
@@ -77,13 +78,13 @@ pub enum ShardCommand {
         is_salvage: bool,
     },
     /// Adds a batch of existing table entries to the index by key, which is maintained from the
-    /// first such command on. Since [`LEVEL_TABLE_INDEX`].
+    /// first such command on. Since [`Feature::TableIndex`](mailrook_types::Feature::TableIndex).
     IndexTables,
 }
 
 impl ShardCommand {
     /// Creates the command for incoming mail. If there are no Sieve actions, it uses the variant
-    /// that versions before [`LEVEL_SIEVE`](crate::LEVEL_SIEVE) can decode.
+    /// that versions before [`Feature::Sieve`](mailrook_types::Feature::Sieve) can decode.
     pub fn transmission(
         delivery: DeliverCommand,
         begun: Option<Timestamp>,
@@ -346,7 +347,8 @@ pub enum AccountOperation {
         annotations: Vec<AnnotationUpdate>,
     },
     /// Adds messages from a backup. Like APPEND, except that the messages keep their original UIDs
-    /// if none is below the mailbox's UIDNEXT. Since [`LEVEL_RESTORE`].
+    /// if none is below the mailbox's UIDNEXT. Since
+    /// [`Feature::RestoredUids`](mailrook_types::Feature::RestoredUids).
     RestoreMessages {
         /// Messages to append, by ascending UID.
         messages: ReplacementMessage,
@@ -354,7 +356,8 @@ pub enum AccountOperation {
         uids: UidSet,
     },
     /// Restores a mailbox's UIDVALIDITY, UIDNEXT and HIGHESTMODSEQ from a backup, so that clients
-    /// recognise the mailbox. Since [`LEVEL_RESTORE`].
+    /// recognise the mailbox. Since
+    /// [`Feature::RestoredUids`](mailrook_types::Feature::RestoredUids).
     RestoreNumbers {
         /// Mailbox that is being restored.
         mailbox: MailboxRef,
@@ -363,16 +366,17 @@ pub enum AccountOperation {
     },
     /// Changes emails by their IDs, atomically for each email (RFC 8621 §4.6). Answered by
     /// [`AccountOperationReply::EmailsUpdated`](crate::AccountOperationReply::EmailsUpdated). Since
-    /// [`LEVEL_EMAILS`](crate::LEVEL_EMAILS).
+    /// [`Feature::Emails`](mailrook_types::Feature::Emails).
     UpdateEmails(Vec<EmailUpdate>),
-    /// Indexes a batch of emails stored before [`LEVEL_EMAILS`](crate::LEVEL_EMAILS), so that they
-    /// can be found by ID and belong to threads. Each comes with its thread keys, in the order of
+    /// Indexes a batch of emails stored before
+    /// [`Feature::Emails`](mailrook_types::Feature::Emails), so that they can be found by ID and
+    /// belong to threads. Each comes with its thread keys, in the order of
     /// [`ShardAnswer::UnindexedEmails`](crate::ShardAnswer::UnindexedEmails). Answered by
     /// [`AccountOperationReply::EmailsIndexed`](crate::AccountOperationReply::EmailsIndexed).
     IndexEmails(Vec<(MessageId, Vec<u64>)>),
     /// Removes a mailbox by ID (RFC 8621 §2.5). If it has been renamed meanwhile, the reply is
     /// [`CommandRefusal::NoSuchMailbox`](crate::CommandRefusal::NoSuchMailbox). Since
-    /// [`LEVEL_EMAILS`](crate::LEVEL_EMAILS).
+    /// [`Feature::Emails`](mailrook_types::Feature::Emails).
     DestroyMailbox {
         /// Name of the mailbox.
         name: MailboxName,
@@ -382,7 +386,8 @@ pub enum AccountOperation {
         removes_messages: bool,
     },
     /// Assigns or removes the special use of a mailbox (RFC 6154 §4). A mailbox that previously had
-    /// this special use loses it. Since [`LEVEL_SPECIAL_USE`].
+    /// this special use loses it. Since
+    /// [`Feature::SpecialUse`](mailrook_types::Feature::SpecialUse).
     SetSpecialUse {
         /// Mailbox to change. INBOX cannot have a special use.
         mailbox: MailboxId,
@@ -391,7 +396,7 @@ pub enum AccountOperation {
     },
     /// Like [`AccountOperation::StoreFlags`], except that an email counts as created again if all its
     /// copies had `\Deleted` and one loses it: JMAP clients were told that it was destroyed (RFC 8621
-    /// §4.1.1). Since [`LEVEL_UNDELETE`].
+    /// §4.1.1). Since [`Feature::Undelete`](mailrook_types::Feature::Undelete).
     StoreFlagsWithUndelete {
         /// Mailbox of the messages.
         mailbox: MailboxId,
@@ -405,17 +410,18 @@ pub enum AccountOperation {
         flags: Flags,
     },
     /// Drops the keywords that no message has any more from mailboxes that are near their limit. Since
-    /// [`LEVEL_KEYWORD_RECLAIM`].
+    /// [`Feature::KeywordReclaim`](mailrook_types::Feature::KeywordReclaim).
     ReclaimKeywords,
     /// Changes the Sieve scripts, the vacation response or the forwarding settings. Answered by
     /// [`AccountOperationReply::Sieve`](crate::AccountOperationReply::Sieve). Since
-    /// [`LEVEL_SIEVE`](crate::LEVEL_SIEVE).
+    /// [`Feature::Sieve`](mailrook_types::Feature::Sieve).
     Sieve(SieveOperation),
-    /// Operation of an import or a migration. Since [`LEVEL_ADOPTION`](crate::LEVEL_ADOPTION).
+    /// Operation of an import or a migration. Since
+    /// [`Feature::Adoption`](mailrook_types::Feature::Adoption).
     Adopt(AdoptionOperation),
     /// Changes contact cards. Answered by
     /// [`AccountOperationReply::Contacts`](crate::AccountOperationReply::Contacts). Since
-    /// [`LEVEL_CONTACTS`](crate::LEVEL_CONTACTS).
+    /// [`Feature::Contacts`](mailrook_types::Feature::Contacts).
     Contacts(ContactsOperation),
 }
 
@@ -465,49 +471,9 @@ pub struct AnnotationUpdate {
     pub value: Option<Vec<u8>>,
 }
 
-/// Feature level since which mailbox names may contain `*` and `%`, and
-/// [`AccountOperation::CopyWithTrashRoom`] exists.
-pub const LEVEL_TRASH_ROOM: u32 = 9;
-
-/// Feature level since which mailboxes have access control lists and annotations, REPLACE is
-/// atomic, and message details include a preview.
-pub const LEVEL_SHARING: u32 = 10;
-
-/// Feature level since which messages from a backup keep their UIDs.
-pub const LEVEL_RESTORE: u32 = 11;
-
-/// Feature level since which [`ShardQuery::UidsByFlags`](crate::ShardQuery::UidsByFlags) and
-/// [`ShardQuery::MailboxesByPrefix`](crate::ShardQuery::MailboxesByPrefix) exist.
-pub const LEVEL_SHORT_READS: u32 = 11;
-
-/// Feature level since which a duplicate transmission is detected even if it arrives after its
-/// client has retransmitted the message and seen the acknowledgement.
-pub const LEVEL_LATE_TRANSMISSIONS: u32 = 12;
-
-/// Feature level since which [`ShardCommand::RewindTime`] exists.
-pub const LEVEL_TIME_REWIND: u32 = 13;
-
-/// Feature level since which [`AccountOperation::SetSpecialUse`] exists.
-pub const LEVEL_SPECIAL_USE: u32 = 13;
-
-/// Feature level since which [`AccountOperation::StoreFlagsWithUndelete`] exists.
-pub const LEVEL_UNDELETE: u32 = 13;
-
-/// Feature level since which [`AccountOperation::ReclaimKeywords`] exists.
-pub const LEVEL_KEYWORD_RECLAIM: u32 = 13;
-
-/// Feature level since which [`ShardQuery::KeywordCandidates`](crate::ShardQuery::KeywordCandidates) exists.
-pub const LEVEL_KEYWORD_SEARCH: u32 = 13;
-
-/// Feature level since which [`ShardCommand::IndexTables`] exists.
-pub const LEVEL_TABLE_INDEX: u32 = 14;
-
-/// Feature level since which [`ShardQuery::TableRange`](crate::ShardQuery::TableRange) exists.
-pub const LEVEL_TABLE_RANGES: u32 = 13;
-
 impl AccountOperation {
-    /// True if the operation contains a mailbox name that versions below [`LEVEL_TRASH_ROOM`]
-    /// reject.
+    /// True if the operation contains a mailbox name that versions below
+    /// [`Feature::WildcardNames`](mailrook_types::Feature::WildcardNames) reject.
     pub fn has_wildcard_names(&self) -> bool {
         let is_wild =
             |to: &MailboxRef| matches!(to, MailboxRef::Name(name) if name.has_wildcards());
@@ -687,7 +653,8 @@ impl BodyChunk {
     /// Uncompressed size of a chunk: 256 KiB, so that no log entry is large enough to delay others.
     pub const RAW_LEN: usize = 256 * 1024;
 
-    /// True if the chunk may be sent below [`LEVEL_PARTS`](crate::LEVEL_PARTS).
+    /// True if the chunk may be sent below
+    /// [`Feature::BodyParts`](mailrook_types::Feature::BodyParts).
     pub fn is_legacy(&self) -> bool {
         matches!(self.codec, BodyChunkCodec::Raw | BodyChunkCodec::Lz4)
     }
@@ -700,9 +667,11 @@ pub enum BodyChunkCodec {
     Raw,
     /// One LZ4 block without a frame.
     Lz4,
-    /// One zstd frame that states its content size. Since [`LEVEL_PARTS`](crate::LEVEL_PARTS).
+    /// One zstd frame that states its content size. Since
+    /// [`Feature::BodyParts`](mailrook_types::Feature::BodyParts).
     Zstd,
-    /// A [`SplitChunk`](crate::SplitChunk). Since [`LEVEL_PARTS`](crate::LEVEL_PARTS).
+    /// A [`SplitChunk`](crate::SplitChunk). Since
+    /// [`Feature::BodyParts`](mailrook_types::Feature::BodyParts).
     Split,
 }
 

@@ -5,9 +5,6 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Feature level since which accounts have contact cards.
-pub const LEVEL_CONTACTS: u32 = 13;
-
 /// ID of a card within its account. A card that is destroyed and created again gets a new ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct CardId {

@@ -1,7 +1,7 @@
 //! Custody of queued mail: whom it is for, who may be told of a failure, and why it is held.
 //!
-//! Everything here needs [`LEVEL_CUSTODY`]. Producers fill the fields regardless of the level, and
-//! the store's clients remove them below it ([`StripCustody`]).
+//! Everything here needs [`Feature::Custody`](mailrook_types::Feature::Custody). Producers fill the
+//! fields regardless of the level, and the store's clients remove them below it ([`StripCustody`]).
 
 use mailrook_types::{AccountId, Domain, Flags, MailboxName, ReversePath, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -11,9 +11,6 @@ use crate::{
     NewDeliveryJob, NewQueuedMessage, QueueCommand, QueuedEnvelope, SieveActions,
     limits::LAST_TEXT_MAX,
 };
-
-/// Feature level since which the queue stores the types of this module.
-pub const LEVEL_CUSTODY: u32 = 14;
 
 /// Facts that decide what happens to a queued message if it cannot be delivered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -176,14 +173,16 @@ pub struct UndeliverableTotals {
     pub bytes: u64,
 }
 
-/// Part of a command that may have fields of [`LEVEL_CUSTODY`].
+/// Part of a command that may have fields of
+/// [`Feature::Custody`](mailrook_types::Feature::Custody).
 pub trait StripCustody {
     /// Resets those fields, so that nodes of the previous feature level can decode the value.
     fn strip_custody(&mut self);
 }
 
 impl QueueCommand {
-    /// True if the command has no form below [`LEVEL_CUSTODY`], so that it must not be sent there.
+    /// True if the command has no form below
+    /// [`Feature::Custody`](mailrook_types::Feature::Custody), so that it must not be sent there.
     pub fn requires_custody(&self) -> bool {
         match self {
             QueueCommand::Expire { .. } => true,

@@ -8,10 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::CommandRefusal;
 
-/// Feature level since which emails, their threads and the changes of an account are found by ID,
-/// and [`AccountOperation::UpdateEmails`](crate::AccountOperation::UpdateEmails) exists.
-pub const LEVEL_EMAILS: u32 = 12;
-
 /// Email with its copies in mailboxes. It has at least one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EmailRecord {

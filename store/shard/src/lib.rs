@@ -22,6 +22,7 @@ mod query;
 mod queue;
 mod queue_encoding;
 mod reply;
+mod required_feature;
 mod shared_table;
 mod sieve;
 mod sieve_actions;
@@ -38,8 +39,8 @@ pub use account_move::{
 };
 pub use adoption::{
     AdoptedMessages, AdoptionAnswer, AdoptionChange, AdoptionOperation, AdoptionOutcome,
-    AdoptionQuery, AdoptionReply, ForeignNumbers, LEVEL_ADOPTION, MessageOrigin, MigrationFence,
-    StoredUidl, UidChoice, Uidl,
+    AdoptionQuery, AdoptionReply, ForeignNumbers, MessageOrigin, MigrationFence, StoredUidl,
+    UidChoice, Uidl,
 };
 pub use calls::{
     AccountMoveStepCall, AccountOperationCall, AdoptionChangeCall, QueueCommandCall,
@@ -48,20 +49,17 @@ pub use calls::{
 };
 pub use command::{
     AccountAdminOperation, AccountCommand, AccountOperation, AnnotationUpdate, AppendBatch,
-    BodyChunk, BodyChunkCodec, BodySource, LEVEL_KEYWORD_RECLAIM, LEVEL_KEYWORD_SEARCH,
-    LEVEL_LATE_TRANSMISSIONS, LEVEL_RESTORE, LEVEL_SHARING, LEVEL_SHORT_READS, LEVEL_SPECIAL_USE,
-    LEVEL_TABLE_INDEX, LEVEL_TABLE_RANGES, LEVEL_TIME_REWIND, LEVEL_TRASH_ROOM, LEVEL_UNDELETE,
-    MailboxRef, NewMailbox, NewMessage, NewMessageBody, QuotaLimit, ReplacementMessage,
-    RestoredNumbers, SERVER_MAILBOX_ID, ShardCommand, UploadChunkCommand,
+    BodyChunk, BodyChunkCodec, BodySource, MailboxRef, NewMailbox, NewMessage, NewMessageBody,
+    QuotaLimit, ReplacementMessage, RestoredNumbers, SERVER_MAILBOX_ID, ShardCommand,
+    UploadChunkCommand,
 };
 pub use contacts::{
     CardId, CardOutcome, CardWrite, ContactsChanged, ContactsOperation, ContactsPage,
-    ContactsQuery, ContactsState, LEVEL_CONTACTS, StoredCard,
+    ContactsQuery, ContactsState, StoredCard,
 };
 pub use custody::{
-    Custody, DirectFiling, ForwardOwner, HoldOwner, HoldReason, JobHold, LEVEL_CUSTODY,
-    LocalTarget, SenderTrust, StripCustody, UndeliverableCursor, UndeliverableJob,
-    UndeliverablePage, UndeliverableTotals,
+    Custody, DirectFiling, ForwardOwner, HoldOwner, HoldReason, JobHold, LocalTarget, SenderTrust,
+    StripCustody, UndeliverableCursor, UndeliverableJob, UndeliverablePage, UndeliverableTotals,
 };
 pub use delivery::{
     DeduplicationKey, DeliverCommand, DeliverCommandRecipient, DeliveredMessageLocation,
@@ -69,10 +67,10 @@ pub use delivery::{
 };
 pub use email::{
     EmailChanges, EmailDetail, EmailLocation, EmailRecord, EmailUpdate, EmailsUpdated,
-    LEVEL_EMAILS, MailboxListChanges, MailboxesUpdate,
+    MailboxListChanges, MailboxesUpdate,
 };
 pub use maildrop_lock::{
-    LEVEL_POP3_LOCK, MaildropLockAction, MaildropLockCommand, MaildropLockHolder, MaildropLockReply,
+    MaildropLockAction, MaildropLockCommand, MaildropLockHolder, MaildropLockReply,
 };
 pub use query::{
     AccountChanges, Annotation, MailboxChangeCursor, MailboxChanges, MailboxInfo, MailboxList,
@@ -82,11 +80,10 @@ pub use query::{
 pub use queue::{
     ClaimedDeliveryJob, ClaimedJobBatch, DeliveryJobAction, DeliveryJobId, DeliveryJobInfo,
     DeliveryJobReport, DeliveryJobState, DestinationSummary, EnqueueAckConfirmation,
-    EnqueueCommand, EnqueueResult, JobClaimId, JobClaimRequest, JobReportOutcome,
-    LEVEL_IRREGULAR_ADDRESSES, LEVEL_JOINT_REPORTS, LEVEL_QUEUE, LEVEL_QUEUE_LOG_IDS,
-    NewDeliveryJob, NewQueuedMessage, QueueAnswer, QueueCommand, QueueQuery, QueueReply,
-    QueueSummary, QueuedDsnNotify, QueuedEnvelope, QueuedMessageId, QueuedMessageInfo,
-    QueuedMessageOrigin, QueuedRecipient, TransportRequirements, deduplication_slot,
+    EnqueueCommand, EnqueueResult, JobClaimId, JobClaimRequest, JobReportOutcome, NewDeliveryJob,
+    NewQueuedMessage, QueueAnswer, QueueCommand, QueueQuery, QueueReply, QueueSummary,
+    QueuedDsnNotify, QueuedEnvelope, QueuedMessageId, QueuedMessageInfo, QueuedMessageOrigin,
+    QueuedRecipient, TransportRequirements, deduplication_slot,
 };
 pub use reply::{
     AccountOperationReply, AppendResult, CommandRefusal, CopyResult, ExpungeResult, ShardReply,
@@ -97,14 +94,14 @@ pub use shared_table::{
     SlotMoveCommand, SlotMoveReply, SlotMoveStep, slot_of_table_key,
 };
 pub use sieve::{
-    AccountSieve, Forwarding, LEVEL_SIEVE, ScriptId, ScriptInfo, ScriptRef, ScriptSelection,
-    ScriptText, SieveChange, SieveChanged, SieveOperation, SieveRefusal, SieveSnapshot,
-    TargetBinding, Vacation,
+    AccountSieve, Forwarding, ScriptId, ScriptInfo, ScriptRef, ScriptSelection, ScriptText,
+    SieveChange, SieveChanged, SieveOperation, SieveRefusal, SieveSnapshot, TargetBinding,
+    Vacation,
 };
 pub use sieve_actions::{
     Filing, MessageProvenance, SenderStatus, SieveActions, SieveDeliveryRefusal, SieveMail,
     TrackingId,
 };
-pub use split_chunk::{LEVEL_PARTS, SplitChunk};
+pub use split_chunk::SplitChunk;
 pub use table_page::{TablePage, TablePageBuilder};
 pub use thread_keys::{distinct_thread_keys, read_thread_keys};

@@ -4,10 +4,6 @@
 use mailrook_types::{AccountId, StoreClientId};
 use serde::{Deserialize, Serialize};
 
-/// Feature level since which maildrops are locked by their shard. Sessions that started earlier
-/// keep using their process-local lock.
-pub const LEVEL_POP3_LOCK: u32 = 6;
-
 /// Operation on an account's maildrop lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MaildropLockCommand {

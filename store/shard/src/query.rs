@@ -260,8 +260,8 @@ pub enum ShardQuery {
     },
     /// Emails by ID, in the given order; unknown IDs are omitted. Answered by
     /// [`ShardAnswer::Emails`]. To get all of them, repeat the query for the remaining IDs until a
-    /// response is empty. Since [`LEVEL_EMAILS`](crate::LEVEL_EMAILS), like the following email
-    /// queries.
+    /// response is empty. Since [`Feature::Emails`](mailrook_types::Feature::Emails), like the
+    /// following email queries.
     Emails {
         /// Account to query.
         account: AccountId,
@@ -313,7 +313,7 @@ pub enum ShardQuery {
         account: AccountId,
     },
     /// Sieve scripts, vacation and forwarding. Answered by [`ShardAnswer::Sieve`]. Since
-    /// [`LEVEL_SIEVE`](crate::LEVEL_SIEVE).
+    /// [`Feature::Sieve`](mailrook_types::Feature::Sieve).
     Sieve {
         /// Account to query.
         account: AccountId,
@@ -321,7 +321,7 @@ pub enum ShardQuery {
         texts: ScriptSelection,
     },
     /// Query about adopted mail. Answered by [`ShardAnswer::Adoption`]. Since
-    /// [`LEVEL_ADOPTION`](crate::LEVEL_ADOPTION).
+    /// [`Feature::Adoption`](mailrook_types::Feature::Adoption).
     Adoption {
         /// Account to query.
         account: AccountId,
@@ -329,7 +329,7 @@ pub enum ShardQuery {
         query: AdoptionQuery,
     },
     /// Query about contact cards. Answered by [`ShardAnswer::Contacts`]. Since
-    /// [`LEVEL_CONTACTS`](crate::LEVEL_CONTACTS).
+    /// [`Feature::Contacts`](mailrook_types::Feature::Contacts).
     Contacts {
         /// Account to query.
         account: AccountId,
@@ -338,7 +338,7 @@ pub enum ShardQuery {
     },
     /// Messages that may have a keyword: none if the mailbox lacks it, and otherwise those with any
     /// keyword. Reads at most one record for each 1,024 UIDs. Answered by [`ShardAnswer::Uids`].
-    /// Since [`LEVEL_KEYWORD_SEARCH`](crate::LEVEL_KEYWORD_SEARCH).
+    /// Since [`Feature::KeywordSearch`](mailrook_types::Feature::KeywordSearch).
     KeywordCandidates {
         /// Account to query.
         account: AccountId,
@@ -350,7 +350,7 @@ pub enum ShardQuery {
         keyword: Keyword,
     },
     /// Table entries with the greatest keys of a range. Answered by [`ShardAnswer::TableRange`].
-    /// Since [`LEVEL_TABLE_RANGES`](crate::LEVEL_TABLE_RANGES).
+    /// Since [`Feature::TableRanges`](mailrook_types::Feature::TableRanges).
     TableRange {
         /// Table to scan.
         table: SharedTableId,

@@ -32,19 +32,6 @@ pub fn deduplication_slot(key: &DeduplicationKey) -> u16 {
     crate::slot_of_table_key(TRANSMISSIONS_TABLE, &key.0)
 }
 
-/// Feature level since which mail is queued.
-pub const LEVEL_QUEUE: u32 = 8;
-
-/// Feature level since which queued messages can be found by log ID.
-pub const LEVEL_QUEUE_LOG_IDS: u32 = 9;
-
-/// Feature level since which all nodes can read addresses that are not strictly valid
-/// ([`Address::is_strictly_valid`]), so that they may be queued.
-pub const LEVEL_IRREGULAR_ADDRESSES: u32 = 9;
-
-/// Feature level since which [`QueueCommand::ReportJointly`] exists.
-pub const LEVEL_JOINT_REPORTS: u32 = 10;
-
 /// Command to a shard's queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QueueCommand {
@@ -80,7 +67,8 @@ pub enum QueueCommand {
     },
     /// Reports the results of several jobs of one message, with a common DSN. The DSN is queued
     /// atomically if at least one report is applied, so that a retry does not queue it again.
-    /// Answered by [`QueueReply::Reported`]. Since [`LEVEL_JOINT_REPORTS`].
+    /// Answered by [`QueueReply::Reported`]. Since
+    /// [`Feature::JointReports`](mailrook_types::Feature::JointReports).
     ReportJointly {
         /// Results of the delivery jobs, without DSNs of their own.
         reports: Vec<DeliveryJobReport>,
@@ -89,7 +77,8 @@ pub enum QueueCommand {
     },
     /// Queues a message that a client transmits. Unlike with [`QueueCommand::Enqueue`], a duplicate
     /// is detected even if it arrives after the client has retransmitted the message and seen the
-    /// acknowledgement. Since [`LEVEL_LATE_TRANSMISSIONS`](crate::LEVEL_LATE_TRANSMISSIONS).
+    /// acknowledgement. Since
+    /// [`Feature::LateTransmissions`](mailrook_types::Feature::LateTransmissions).
     EnqueueTransmission {
         /// Enqueue command for the message, which must have a deduplication key.
         enqueue: Box<EnqueueCommand>,
@@ -100,11 +89,11 @@ pub enum QueueCommand {
     /// Cancels delivery (undo send) by holding and postponing jobs that have never been due.
     /// Changes nothing if any of the jobs no longer exists or has been due. At most
     /// [`JOBS_CHANGED_MAX`](crate::limits::JOBS_CHANGED_MAX) jobs. Answered by
-    /// [`QueueReply::Recalled`]. Since [`LEVEL_EMAILS`](crate::LEVEL_EMAILS).
+    /// [`QueueReply::Recalled`]. Since [`Feature::UndoSend`](mailrook_types::Feature::UndoSend).
     Recall(Vec<DeliveryJobId>),
     /// Puts jobs on hold, with an owner and a reason. A job that is already held keeps its hold,
     /// unless the new one [replaces](JobHold::replaces) it. Answered by [`QueueReply::Changed`].
-    /// Since [`LEVEL_CUSTODY`](crate::LEVEL_CUSTODY), like `Expire`.
+    /// Since [`Feature::Custody`](mailrook_types::Feature::Custody), like `Expire`.
     Hold {
         /// Jobs to hold, at most [`JOBS_CHANGED_MAX`](crate::limits::JOBS_CHANGED_MAX).
         jobs: Vec<DeliveryJobId>,
@@ -128,7 +117,7 @@ pub struct JobClaimId(pub u64);
 impl JobClaimId {
     /// Claim under which an administrator bounces a job that is held and not being attempted. The
     /// report returns all remaining recipients, whatever it lists. Needs
-    /// [`LEVEL_CUSTODY`](crate::LEVEL_CUSTODY).
+    /// [`Feature::Custody`](mailrook_types::Feature::Custody).
     pub const ADMINISTRATOR: JobClaimId = JobClaimId(u64::MAX);
 }
 
@@ -220,7 +209,8 @@ pub enum QueuedMessageOrigin {
     /// Report to another domain (DMARC, TLSRPT).
     Report,
     /// Like `Inbound`, with the results of the inbound checks that the account's Sieve scripts
-    /// need. Since [`LEVEL_SIEVE`](crate::LEVEL_SIEVE), as are the following variants.
+    /// need. Since [`Feature::Sieve`](mailrook_types::Feature::Sieve), as are the following
+    /// variants.
     Deferred(DeduplicationKey, MessageProvenance),
     /// Redirected to local accounts by a Sieve script.
     LocalRedirect(MessageProvenance),
@@ -463,7 +453,8 @@ pub enum QueueQuery {
     /// Message with its jobs.
     Message(QueuedMessageId),
     /// Log IDs of these messages, at most [`JOBS_LISTED_MAX`](crate::limits::JOBS_LISTED_MAX).
-    /// Since [`LEVEL_QUEUE_LOG_IDS`], like `MessagesByLogId`.
+    /// Since [`Feature::QueueLogIds`](mailrook_types::Feature::QueueLogIds), like
+    /// `MessagesByLogId`.
     LogIds(Vec<QueuedMessageId>),
     /// Messages with this log ID, ascending by ID. A received message may be queued several times.
     MessagesByLogId {
@@ -473,7 +464,7 @@ pub enum QueueQuery {
         after: Option<QueuedMessageId>,
     },
     /// Jobs that are held as undeliverable, oldest hold first. Since
-    /// [`LEVEL_CUSTODY`](crate::LEVEL_CUSTODY).
+    /// [`Feature::Custody`](mailrook_types::Feature::Custody).
     Undeliverable {
         /// Last job of the previous page.
         after: Option<UndeliverableCursor>,
@@ -560,7 +551,7 @@ pub struct DeliveryJobInfo {
     /// State of the job.
     pub state: DeliveryJobState,
     /// Owner and reason of the hold. `None` if the job is not held, or if it was held by undo send
-    /// or below [`LEVEL_CUSTODY`](crate::LEVEL_CUSTODY).
+    /// or below [`Feature::Custody`](mailrook_types::Feature::Custody).
     pub hold: Option<JobHold>,
 }
 

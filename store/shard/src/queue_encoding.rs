@@ -1,4 +1,5 @@
-//! Encoding of the queue's structs that gained fields at [`LEVEL_CUSTODY`](crate::LEVEL_CUSTODY).
+//! Encoding of the queue's structs that gained fields at
+//! [`Feature::Custody`](mailrook_types::Feature::Custody).
 //!
 //! Postcard encodes a struct as a tuple of its fields, and an `Option` as an enum of two variants.
 //! In each struct, one `Option` field is encoded as [`Extended`], whose third variant carries the

@@ -7,9 +7,6 @@
 use mailrook_types::{AccountId, Address, LocalPart, Timestamp, UploadId};
 use serde::{Deserialize, Serialize};
 
-/// Feature level since which accounts have Sieve scripts, a vacation response and forwarding.
-pub const LEVEL_SIEVE: u32 = 13;
-
 /// ID of a script within its account. It survives renames and edits, and is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ScriptId(pub u64);
@@ -71,7 +68,7 @@ pub struct Forwarding {
     /// True to deliver to the account as well.
     pub keep_copy: bool,
     /// Accounts that the local targets stand for. Empty below
-    /// [`LEVEL_CUSTODY`](crate::LEVEL_CUSTODY).
+    /// [`Feature::Custody`](mailrook_types::Feature::Custody).
     pub bindings: Vec<TargetBinding>,
 }
 

@@ -4,9 +4,6 @@
 //! Numbers are four bytes, little-endian. A value has exactly one encoding, so a shard that takes a
 //! chunk apart returns the same bytes.
 
-/// Feature level from which bodies are compressed with zstd, and attachments are stored as parts.
-pub const LEVEL_PARTS: u32 = 14;
-
 /// Content of a chunk with the codec [`Split`](crate::BodyChunkCodec::Split). The state machine
 /// interprets neither the layout nor the parts.
 #[derive(Clone, Debug, PartialEq, Eq)]

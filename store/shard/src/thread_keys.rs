@@ -10,7 +10,7 @@ use crate::limits::THREAD_KEYS_MAX;
 const VERSION_WITH_KEYS: u8 = 2;
 
 /// Reads the thread keys at the start of a message's details. Returns `None` for the older formats
-/// without keys, which are sent below feature level [`LEVEL_EMAILS`](crate::LEVEL_EMAILS).
+/// without keys, which are sent below [`Feature::Emails`](mailrook_types::Feature::Emails).
 pub fn read_thread_keys(detail: &[u8]) -> Option<Vec<u64>> {
     let [VERSION_WITH_KEYS, len, rest @ ..] = detail else {
         return None;

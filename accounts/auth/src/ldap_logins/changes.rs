@@ -10,11 +10,11 @@ use std::{sync::atomic::Ordering, time::Duration};
 use mailrook_net::BlockingPool;
 use mailrook_store_api::{
     StoreError,
-    meta::{AccountRecord, LEVEL_ACCESS},
+    meta::AccountRecord,
     shared_state::{Codec, Table},
     table_ids::LDAP_PASSWORDS,
 };
-use mailrook_types::{AccountId, Timestamp};
+use mailrook_types::{AccountId, Feature, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{CheckKey, LdapCheck, LdapLogins, row_key, state::SlowHash};
@@ -59,7 +59,7 @@ impl LdapLogins {
         hash: SlowHash,
         hashing: &BlockingPool,
     ) -> Result<Option<Renewal>, StoreError> {
-        if !self.has_access_level().await? {
+        if !self.can_renew_passwords().await? {
             return Ok(None);
         }
         let (account, version, now) = (check.key.account, check.key.version, (self.clock)());
@@ -121,9 +121,9 @@ impl LdapLogins {
         }
     }
 
-    async fn has_access_level(&self) -> Result<bool, StoreError> {
+    async fn can_renew_passwords(&self) -> Result<bool, StoreError> {
         if !self.has_level.load(Ordering::Relaxed)
-            && feature_level(&*self.directory).await? >= LEVEL_ACCESS
+            && feature_level(&*self.directory).await? >= Feature::PasswordRenewal.level()
         {
             self.has_level.store(true, Ordering::Relaxed);
         }

@@ -4,14 +4,11 @@ use mailrook_config::OauthConfig;
 use mailrook_oauth::{HttpUrl, TokenVerifier};
 use mailrook_store_api::{
     AccountDirectory, StoreFuture,
-    meta::{
-        CredentialScope, LEVEL_ACCESS, MetaAnswer, MetaQuery, MetaReply, PolicyKind,
-        PolicySelection,
-    },
+    meta::{CredentialScope, MetaAnswer, MetaQuery, MetaReply, PolicyKind, PolicySelection},
     policies,
 };
 use mailrook_store_memory::MemoryCluster;
-use mailrook_types::AccountId;
+use mailrook_types::{AccountId, Feature};
 
 use super::*;
 use crate::{
@@ -35,7 +32,7 @@ impl AccountDirectory for Unupgraded {
         Box::pin(async move {
             let mut answer = AccountDirectory::query(&self.0, query).await?;
             if let MetaAnswer::ClusterSettings(settings) = &mut answer {
-                settings.feature_level = LEVEL_ACCESS - 1;
+                settings.feature_level = Feature::SubjectBindings.level() - 1;
             }
             Ok(answer)
         })

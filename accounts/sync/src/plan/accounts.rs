@@ -57,7 +57,7 @@ impl<'a> Planner<'a> {
         let is_active = entry.user.is_some_and(|user| !user.disabled) && !stays_disabled;
         let may_enable = link.disabled && !self.state.is_disabled_by_administrator(record.id);
         let enables = is_active && may_enable && !record.enabled && has_password;
-        let has_level = self.state.has_access_level;
+        let has_level = self.state.has_extended_sync;
         if adopts || enables {
             step.edits.push(DirectoryEdit::ExpectAccount {
                 account: record.id,
@@ -178,7 +178,7 @@ impl<'a> Planner<'a> {
             ..link_of(user)
         };
         let mut policies = vec![(Link::KIND, link.encode())];
-        if user.disabled && self.state.has_access_level {
+        if user.disabled && self.state.has_extended_sync {
             policies.push(Disablement::initial_policy(DisabledBy::Ldap));
         }
         step.edits.push(DirectoryEdit::AddAccount {

@@ -85,7 +85,7 @@ impl Harm {
         let mut disabled = Losses::default();
         for entry in entries {
             // Below the level, all nodes must stop for the same reasons.
-            let is_lost = entry.has_vanished() || entry.is_disabled && !state.has_access_level;
+            let is_lost = entry.has_vanished() || entry.is_disabled && !state.has_extended_sync;
             for account in entry.account.iter().chain(&entry.duplicates) {
                 if account.record.enabled {
                     accounts.count(entry, is_lost);
@@ -117,13 +117,13 @@ impl Harm {
         // Users whom the server itself has locked say nothing about `disabled_filter`.
         let is_suspect = snapshot.is_disabled_filter_unmatched && disabled.lost.len() > 1
             || disabled.are_several(majority);
-        if state.has_access_level && (disabled.are_many(percent_max) || is_suspect) {
+        if state.has_extended_sync && (disabled.are_many(percent_max) || is_suspect) {
             harm.note("enable", &disabled, "accounts that are disabled");
             harm.enabled.extend(disabled.ids());
         }
         let is_suspect =
             groups.are_several(majority) || lost_member_lists(entries).are_several(percent_max);
-        if groups.are_many(percent_max) || state.has_access_level && is_suspect {
+        if groups.are_many(percent_max) || state.has_extended_sync && is_suspect {
             harm.note("empty", &groups, "groups");
             harm.emptied.extend(groups.ids());
         }
@@ -134,7 +134,7 @@ impl Harm {
             harm.opened.extend(restrictions.ids());
         }
         let logins = lost_logins(entries);
-        if state.has_access_level && logins.are_many(percent_max) {
+        if state.has_extended_sync && logins.are_many(percent_max) {
             harm.note("drop login names of", &logins, "accounts");
             harm.has_lost_logins = true;
             // `memberUid` lists members by login name.
@@ -173,7 +173,7 @@ impl Harm {
 
     /// Describes the losses and the remedy.
     pub(super) fn describe(&self, state: &DirectoryState) -> String {
-        let effect = match state.has_access_level {
+        let effect = match state.has_extended_sync {
             true => "held back these changes",
             false => "changed nothing",
         };

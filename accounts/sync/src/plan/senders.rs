@@ -4,10 +4,10 @@
 
 use mailrook_rules::{AliasSenders, MailboxPattern};
 use mailrook_store_api::{
-    meta::{DirectoryEdit, LEVEL_ACCESS, PolicyKey, PolicySubject},
+    meta::{DirectoryEdit, PolicyKey, PolicySubject},
     policies::{self, Policy},
 };
-use mailrook_types::{AccountId, Address};
+use mailrook_types::{AccountId, Address, Feature, FeatureDisabled};
 
 use super::{Planner, Step, entries::Entry, membership::Expansion};
 use crate::{Problem, state::Restriction};
@@ -51,9 +51,10 @@ impl Planner<'_> {
             None if entry.keeps_senders => return true,
             None if was_from_ldap => Vec::new(),
             None => return false,
-            Some(_) if !self.state.has_access_level => {
+            Some(_) if !self.state.has_extended_sync => {
                 let text = format!(
-                    "its senders are not synced below feature level {LEVEL_ACCESS}: finish the upgrade"
+                    "its senders are not synced: {}",
+                    FeatureDisabled(Feature::ExtendedLdapSync)
                 );
                 self.plan.problems.push(Problem::new(entry.dn, text));
                 return false;

@@ -8,6 +8,7 @@ use mailrook_store_api::{
     meta::{DomainLimits, PolicyKey, PolicyKind, PolicySubject, Revocations},
     policies,
 };
+use mailrook_types::Feature;
 
 use super::*;
 
@@ -248,7 +249,7 @@ fn links_keep_their_format() {
 #[tokio::test]
 async fn many_losses_stop_the_run_before_any_change_at_level_13() {
     let rig = Rig::new().await;
-    rig.cluster.set_level(13);
+    rig.cluster.set_level(Feature::ExtendedLdapSync.level() - 1);
     let users =
         |count| Vec::from_iter((0..count).map(|n: u32| person(&n.to_string(), &format!("u{n}"))));
     let groups = || vec![team("g", "g", &["0"]), team("h", "h", &["0"])];

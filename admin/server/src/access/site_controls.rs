@@ -14,7 +14,7 @@ use mailrook_store_api::{
     policies,
     quota::{QuotaDefaults, UNLIMITED},
 };
-use mailrook_types::{Address, Domain, Timestamp};
+use mailrook_types::{Address, Domain, Feature, Timestamp};
 
 use super::{ScopedHandler, permission::denial};
 use crate::request_handler::{AdminError, AdminResult};
@@ -86,8 +86,10 @@ impl ScopedHandler<'_> {
         settings: [Option<LimitSetting>; 2],
     ) -> AdminResult {
         let handler = self.handler;
-        let action = "a default quota from the domain role";
-        handler.require_hosting_level(action).await?;
+        handler
+            .mailstore
+            .require(Feature::DomainRoleQuotas)
+            .await??;
         let wanted = settings.map(|setting| setting.and_then(LimitSetting::to_stored));
         check_limits(wanted, self.quota_ceilings(&domain).await?)?;
         let reply = handler.set_default_quota(Some(domain), settings, false);

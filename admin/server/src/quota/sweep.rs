@@ -10,13 +10,13 @@ use std::time::Duration;
 use mailrook_admin_api::{Finding, RESTORE_STAGING_PREFIX, Severity};
 use mailrook_store_api::{
     SharedTables,
-    meta::{AccountRecord, LEVEL_POLICIES, PolicyKind},
+    meta::{AccountRecord, PolicyKind},
     policies::PolicyCache,
     shard::QuotaLimit,
     shared_state::{Codec, Table},
     table_ids::QUOTA_SWEEP,
 };
-use mailrook_types::{Address, Domain, SpecialUse, Timestamp};
+use mailrook_types::{Address, Domain, Feature, SpecialUse, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -170,7 +170,7 @@ impl QuotaSweeper {
     }
 
     async fn is_due(&mut self, admin: &RequestHandler, now: Timestamp) -> Result<bool, AdminError> {
-        if !admin.mailstore.has_feature_level(LEVEL_POLICIES).await? {
+        if !admin.mailstore.has_feature(Feature::Policies).await? {
             return Ok(false);
         }
         let version = |kind: PolicyKind| admin.directory.setting(&kind.version_setting());

@@ -14,7 +14,7 @@ use mailrook_store_api::{
     meta::{MetaRefusal, POLICY_CHANGES_MAX, PolicyChange, PolicySubject},
     policies::{self, Stored},
 };
-use mailrook_types::Timestamp;
+use mailrook_types::{Feature, Timestamp};
 
 use self::info::{ScopeNames, parse_conditions, rule_info, stored_action};
 use super::{
@@ -88,7 +88,7 @@ impl RequestHandler {
                             account, use a recipient condition";
                 return Err(AdminError::Invalid(text.to_owned()));
             }
-            self.require_hosting_level("an enforced rule").await?;
+            self.mailstore.require(Feature::EnforcedRules).await??;
         }
         let (key, directory) = (rule.key(owner.clone()), &*self.directory);
         let before = policies::get::<Rule>(directory, key.clone()).await?;

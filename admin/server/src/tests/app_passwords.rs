@@ -1,5 +1,6 @@
 //! App passwords and second factors.
 
+use mailrook_types::Feature;
 use serde_json::json;
 
 use super::start;
@@ -60,6 +61,6 @@ async fn sso_rebind_checks_its_subjects_and_the_feature_level() {
         assert!(rebind(subjects).await.contains("at most 2 subjects"));
     }
     assert!(rebind(&["a", "b"]).await.contains("sso_binding"));
-    server.twin.set_level(13);
+    server.twin.set_level(Feature::SubjectBindings.level() - 1);
     assert!(rebind(&["a"]).await.contains("mailrook cluster upgrade"));
 }

@@ -2,8 +2,9 @@
 
 use mailrook_store_api::{
     MailQueue, OutgoingMessage, PreparedMessage, ShareAudience, SharingOwners,
-    shard::{LEVEL_CUSTODY, LocalTarget, NewDeliveryJob, QueuedMessageOrigin},
+    shard::{LocalTarget, NewDeliveryJob, QueuedMessageOrigin},
 };
+use mailrook_types::Feature;
 
 use super::*;
 
@@ -82,7 +83,7 @@ async fn domain_rename_names_all_conflicts_and_keeps_domain_shares() {
 #[tokio::test]
 async fn older_cluster_refuses_alias_domains_and_still_renames_accounts() {
     let server = server_with_users().await;
-    server.twin.set_level(12);
+    server.twin.set_level(Feature::DomainAliases.level() - 1);
     let add = json!({"alias": "b.test", "domain": "a.test"});
     let refused = server.ask(lifecycle("domain-alias-add", add)).await;
     assert!(refused["refused"].to_string().contains("feature level 13"));
@@ -310,10 +311,10 @@ async fn held_for_bob(server: &Server, lifetime: Duration) -> OutgoingMessage {
 #[tokio::test]
 async fn sweep_binds_forwarding_of_an_earlier_release() {
     let server = server_with_users().await;
-    server.twin.set_level(LEVEL_CUSTODY - 1);
+    server.twin.set_level(Feature::Custody.level() - 1);
     done(&server, forward("ann@a.test", "bob@a.test")).await;
     server.handler.bind_forwardings().await.unwrap();
-    server.twin.set_level(LEVEL_CUSTODY);
+    server.twin.set_level(Feature::Custody.level());
     server.handler.bind_forwardings().await.unwrap();
     replace_bob(&server).await;
     let targets = async || show_ann(&server).await["sieve"]["forwarding"]["targets"].clone();

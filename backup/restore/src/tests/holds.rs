@@ -5,10 +5,11 @@ use std::time::Duration;
 use mailrook_store_api::{
     OutgoingMessage,
     shard::{
-        EnqueueCommand, HoldOwner, HoldReason, JobHold, LEVEL_CUSTODY, NewDeliveryJob,
-        QueueCommand, StripCustody, TransportRequirements,
+        EnqueueCommand, HoldOwner, HoldReason, JobHold, NewDeliveryJob, QueueCommand, StripCustody,
+        TransportRequirements,
     },
 };
+use mailrook_types::Feature;
 
 use super::*;
 use crate::{
@@ -44,7 +45,7 @@ fn restore_queue(level: u32) -> (Vec<Option<HoldReason>>, String) {
             transmission_id: 0,
             claim: None,
         }));
-        if level < LEVEL_CUSTODY {
+        if level < Feature::Custody.level() {
             command.strip_custody();
         }
         cluster.shard(ONE, &ShardCommand::Queue(command));
@@ -68,7 +69,7 @@ fn restore_queue(level: u32) -> (Vec<Option<HoldReason>>, String) {
 
 #[test]
 fn hint_after_a_restore_selects_only_the_restores_holds() {
-    let (reasons, text) = restore_queue(LEVEL_CUSTODY);
+    let (reasons, text) = restore_queue(Feature::Custody.level());
     assert_eq!(reasons, [HoldReason::Restore, HoldReason::Rule].map(Some));
     assert!(text.contains("queue release --reason restore"), "{text}");
     assert!(
@@ -79,7 +80,7 @@ fn hint_after_a_restore_selects_only_the_restores_holds() {
 
 #[test]
 fn restore_below_level_14_records_no_reason_and_warns() {
-    let (reasons, text) = restore_queue(LEVEL_CUSTODY - 1);
+    let (reasons, text) = restore_queue(Feature::Custody.level() - 1);
     assert_eq!(reasons, [None, None]);
     assert!(text.contains("queue release --state held"), "{text}");
     assert!(text.contains("also select mail that a rule"), "{text}");

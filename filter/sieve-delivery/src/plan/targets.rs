@@ -4,9 +4,9 @@
 use mailrook_store_api::{
     StoreError,
     meta::{ExternalRecipient, LocalRecipient, RecipientResolution, with_subaddress},
-    shard::{LEVEL_CUSTODY, LocalTarget},
+    shard::LocalTarget,
 };
-use mailrook_types::{AccountId, Address, MailboxName, ReversePath};
+use mailrook_types::{AccountId, Address, Feature, MailboxName, ReversePath};
 
 use crate::delivery::Attempt;
 
@@ -102,7 +102,7 @@ impl Attempt<'_> {
     /// True if the queue stores account IDs and the owners of forwarded mail.
     pub(crate) async fn has_custody(&self) -> Result<bool, StoreError> {
         let mailstore = &self.service.dependencies.mailstore;
-        mailstore.has_feature_level(LEVEL_CUSTODY).await
+        mailstore.has_feature(Feature::Custody).await
     }
 }
 

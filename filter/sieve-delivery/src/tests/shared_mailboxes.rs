@@ -6,11 +6,11 @@ use mailrook_store_api::{
     namespaces::{NamespaceLayout, NamespacePolicy},
     policies,
     shard::{
-        AccountOperationCall, AclGrantee, DirectFiling, LEVEL_CUSTODY, LocalTarget, MailboxRef,
-        NewMailbox, account_operation,
+        AccountOperationCall, AclGrantee, DirectFiling, LocalTarget, MailboxRef, NewMailbox,
+        account_operation,
     },
 };
-use mailrook_types::{Flags, MailboxName, Rights, RightsUpdate, SystemFlags};
+use mailrook_types::{Feature, Flags, MailboxName, Rights, RightsUpdate, SystemFlags};
 
 use super::rig::{A, B, Rig, mail};
 
@@ -75,14 +75,24 @@ async fn fileinto_queues_a_copy_for_a_shared_mailbox() {
 #[tokio::test]
 async fn unreachable_shared_mailbox_keeps_the_message_and_is_not_shadowed() {
     for (letters, level, mailbox, why) in [
-        ("lrs", LEVEL_CUSTODY, SHARED, "is not shared with you"),
+        (
+            "lrs",
+            Feature::Custody.level(),
+            SHARED,
+            "is not shared with you",
+        ),
         (
             "lri",
-            LEVEL_CUSTODY,
+            Feature::Custody.level(),
             "Other Users",
             "is not shared with you",
         ),
-        ("lri", LEVEL_CUSTODY - 1, SHARED, "is out of reach"),
+        (
+            "lri",
+            Feature::Custody.level() - 1,
+            SHARED,
+            "is out of reach",
+        ),
     ] {
         let rig = Rig::new().await;
         rig.cluster.set_level(level);

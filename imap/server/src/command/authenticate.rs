@@ -10,10 +10,8 @@ use mailrook_imap_proto::{
     error::ParseError,
     response::ImapResponseCode,
 };
-use mailrook_store_api::{
-    meta::{CredentialScope, LoginAccount},
-    shard::LEVEL_SHARING,
-};
+use mailrook_store_api::meta::{CredentialScope, LoginAccount};
+use mailrook_types::Feature;
 
 use super::capability::{capabilities, password_permitted};
 use crate::{
@@ -144,7 +142,7 @@ async fn finish_login(session: &mut ImapSession, tag: &Tag, mut step: LoginStep)
         LoginStep::Done(user) => {
             let account = &user.account;
             let address = account.record.address.to_string();
-            let has_sharing = session.context.store.has_feature_level(LEVEL_SHARING).await;
+            let has_sharing = session.context.store.has_feature(Feature::Sharing).await;
             session.has_sharing = has_sharing.unwrap_or(false);
             enter(session, account, &address);
             let code = ImapResponseCode::Capability(capabilities(session));

@@ -17,8 +17,8 @@ const AUTHENTICATED_CAPABILITIES: &str = "NAMESPACE IDLE UIDPLUS UNSELECT MOVE C
                            BINARY QUOTA QUOTA=RES-STORAGE QUOTA=RES-MESSAGE OBJECTID PREVIEW REPLACE SAVEDATE \
                            UTF8=ACCEPT UNAUTHENTICATE INPROGRESS UIDONLY";
 
-/// Additional capabilities after login, at feature level
-/// [`LEVEL_SHARING`](mailrook_store_api::shard::LEVEL_SHARING) or higher.
+/// Additional capabilities after login, at the level of
+/// [`Feature::Sharing`](mailrook_types::Feature::Sharing) or higher.
 const SHARING_CAPABILITIES: &str = "ACL RIGHTS=kxte LIST-MYRIGHTS METADATA LIST-METADATA NOTIFY";
 
 pub(crate) fn run(session: &mut ImapSession) -> CommandResult {

@@ -19,10 +19,11 @@ use mailrook_imap_proto::{
 };
 use mailrook_store_api::{
     BodyReadAhead, Mailstore, StoreError,
-    shard::{LEVEL_EMAILS, MessageDetail, MessageIndexEntry, StoreFlagsResult, account_operation},
+    shard::{MessageDetail, MessageIndexEntry, StoreFlagsResult, account_operation},
 };
 use mailrook_types::{
-    AccountId, FlagUpdate, Flags, MessageId, ModSeq, Rights, SystemFlags, ThreadId, Uid, UidSet,
+    AccountId, Feature, FlagUpdate, Flags, MessageId, ModSeq, Rights, SystemFlags, ThreadId, Uid,
+    UidSet,
 };
 use tokio::time::Instant;
 
@@ -440,7 +441,7 @@ impl<'s> Fetcher<'s> {
 
     /// Reads the thread ids of the messages. Threads are not available below feature level 12.
     async fn read_threads(&mut self, entries: &[MessageIndexEntry]) -> Result<(), CommandError> {
-        if !self.store.has_feature_level(LEVEL_EMAILS).await? {
+        if !self.store.has_feature(Feature::Emails).await? {
             return Ok(());
         }
         let messages = entries.iter().map(|entry| entry.message).collect();

@@ -4,10 +4,8 @@
 use std::sync::Arc;
 
 use mailrook_imap_proto::response::ImapResponseCode;
-use mailrook_store_api::shard::{
-    AccountOperation, Annotation, LEVEL_SPECIAL_USE, MailboxInfo, SERVER_MAILBOX_ID,
-};
-use mailrook_types::{MailboxId, MailboxName, ModSeq, SpecialUse};
+use mailrook_store_api::shard::{AccountOperation, Annotation, MailboxInfo, SERVER_MAILBOX_ID};
+use mailrook_types::{Feature, MailboxId, MailboxName, ModSeq, SpecialUse};
 
 use crate::{
     command_result::{CommandError, TaggedResponse},
@@ -50,11 +48,9 @@ pub(super) async fn operation(
         return Err(refuse("INBOX cannot have a special-use attribute").into());
     }
     let store = Arc::clone(&session.context.store);
-    if !store.has_feature_level(LEVEL_SPECIAL_USE).await? {
-        return Err(refuse(
-            "special-use attributes cannot be changed until all nodes are upgraded",
-        )
-        .into());
+    if let Err(disabled) = store.require(Feature::SpecialUse).await? {
+        let response = TaggedResponse::no(disabled.to_string());
+        return Err(response.with_code(ImapResponseCode::UseAttr).into());
     }
     Ok(AccountOperation::SetSpecialUse {
         mailbox,

@@ -8,8 +8,8 @@ use mailrook_imap_proto::{
     response::ImapResponseCode,
     writer::ImapResponseWriter,
 };
-use mailrook_store_api::shard::{LEVEL_UNDELETE, StoreFlagsResult, account_operation};
-use mailrook_types::{FlagUpdate, Flags, Rights, SystemFlags, UidSet};
+use mailrook_store_api::shard::{StoreFlagsResult, account_operation};
+use mailrook_types::{Feature, FlagUpdate, Flags, Rights, SystemFlags, UidSet};
 
 use super::{expunge::read_only_reply, select::INDEX_PAGE};
 use crate::{
@@ -148,7 +148,7 @@ async fn change(
     // STORE must not block on the meta group to learn the feature level.
     let tracks_undelete = may_undelete
         && mailstore
-            .has_known_feature_level(LEVEL_UNDELETE)
+            .has_known_feature(Feature::Undelete)
             .await
             .unwrap_or(false);
     let change = match tracks_undelete {

@@ -27,7 +27,7 @@ use mailrook_store_api::{
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{
-    AccountId, Address, BlobHash, NodeId, ShardId, StalledCall, StalledCallCause,
+    AccountId, Address, BlobHash, Feature, NodeId, ShardId, StalledCall, StalledCallCause,
 };
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
@@ -318,8 +318,8 @@ impl Mailstore for Stalling {
         self.twin.watch_account(account)
     }
 
-    fn has_feature_level(&self, level: u32) -> StoreFuture<'_, bool> {
-        self.twin.has_feature_level(level)
+    fn has_feature(&self, feature: Feature) -> StoreFuture<'_, bool> {
+        self.twin.has_feature(feature)
     }
 }
 

@@ -14,13 +14,13 @@ use mailrook_store_api::{
     OperationTracker, RestoreRequest, SearchIndex, StoreError, StoreFuture,
     shard::{
         AccountOperation, AccountOperationReply, AppendResult, CommandRefusal,
-        DeliveryAckConfirmation, DeliveryOutcome, LEVEL_SHARING, MailboxRef, MaildropLockCommand,
-        ShardAnswer, ShardQuery,
+        DeliveryAckConfirmation, DeliveryOutcome, MailboxRef, MaildropLockCommand, ShardAnswer,
+        ShardQuery,
     },
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{
-    AccountId, BlobHash, FlagUpdate, Flags, MailboxName, SystemFlags, Uid, UidSet,
+    AccountId, BlobHash, Feature, FlagUpdate, Flags, MailboxName, SystemFlags, Uid, UidSet,
 };
 use parking_lot::Mutex;
 
@@ -205,8 +205,8 @@ impl Mailstore for Flaky {
         self.twin.watch_account(account)
     }
 
-    fn has_feature_level(&self, level: u32) -> StoreFuture<'_, bool> {
-        self.twin.has_feature_level(level)
+    fn has_feature(&self, feature: Feature) -> StoreFuture<'_, bool> {
+        self.twin.has_feature(feature)
     }
 }
 
@@ -766,7 +766,7 @@ async fn a_message_that_replaces_one_elsewhere_is_appended_once() {
 async fn a_message_that_replaces_one_in_two_steps_is_appended_once() {
     let (rig, left) = flaky_rig().await;
     rig.add_numbered(40).await;
-    rig.twin.set_level(LEVEL_SHARING - 1);
+    rig.twin.set_level(Feature::Sharing.level() - 1);
     let mut client = rig.selected().await;
     replace_each(&mut client, &left, "Drafts").await;
 }

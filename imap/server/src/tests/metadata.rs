@@ -1,5 +1,7 @@
 //! Annotations of mailboxes and of the server (RFC 5464, RFC 9590), with the RFCs' examples.
 
+use mailrook_types::Feature;
+
 use super::rig::{Door, Rig, play};
 
 #[tokio::test]
@@ -137,9 +139,9 @@ async fn list_tells_of_annotations() {
 #[tokio::test]
 async fn below_their_feature_level_they_are_unknown() {
     let rig = Rig::new().await;
-    rig.twin.set_level(9);
+    rig.twin.set_level(Feature::Annotations.level() - 1);
     let mut old = rig.logged_in().await;
-    rig.twin.set_level(10);
+    rig.twin.set_level(Feature::Annotations.level());
     let mut new = rig.logged_in().await;
     play(
         &mut [&mut old, &mut new],

@@ -10,9 +10,9 @@ use std::time::Duration;
 use mailrook_store_api::{
     AccountDirectory, Mailstore, RevokedDomainAccess,
     meta::MetaCommand,
-    shard::{AccountOperation, AclGrantee, LEVEL_SHARING, MailboxRef},
+    shard::{AccountOperation, AclGrantee, MailboxRef},
 };
-use mailrook_types::{Address, Domain, MailboxName, Rights, RightsUpdate};
+use mailrook_types::{Address, Domain, Feature, MailboxName, Rights, RightsUpdate};
 
 use super::rig::{Rig, Wire, play};
 
@@ -319,7 +319,7 @@ async fn mailboxes_are_made_and_removed_by_others() {
 #[tokio::test]
 async fn own_mailboxes_of_such_names_stay_ones_own() {
     let rig = Rig::new().await;
-    rig.twin.set_level(LEVEL_SHARING - 1);
+    rig.twin.set_level(Feature::Sharing.level() - 1);
     let mut early = rig.logged_in().await;
     early
         .play(
@@ -337,7 +337,7 @@ async fn own_mailboxes_of_such_names_stay_ones_own() {
                S: a5 OK ..."#,
         )
         .await;
-    rig.twin.set_level(LEVEL_SHARING);
+    rig.twin.set_level(Feature::Sharing.level());
     let mut later = rig.logged_in().await;
     later
         .play(

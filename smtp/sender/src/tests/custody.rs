@@ -13,7 +13,8 @@ use mailrook_store_api::{
     },
 };
 use mailrook_types::{
-    AccountId, Domain, MailboxName, ReversePath, Rights, RightsUpdate, StoreClientId, Timestamp,
+    AccountId, Domain, Feature, MailboxName, ReversePath, Rights, RightsUpdate, StoreClientId,
+    Timestamp,
 };
 
 use super::rig::{RemoteBehaviour, Rig, SHARD, ScriptedTransport};
@@ -250,7 +251,7 @@ async fn mail_from_an_untrusted_sender_is_held_and_gets_one_attempt_per_release(
 #[tokio::test(start_paused = true)]
 async fn below_level_14_a_failed_forward_bounces_and_nothing_is_held() {
     let site = Site::new().await;
-    site.rig.store.set_level(13);
+    site.rig.store.set_level(Feature::Custody.level() - 1);
     site.enqueue(site.forward(&[REFUSING], false)).await;
     site.enqueue(site.mail("noreply@refusing.test", &[REFUSING]))
         .await;

@@ -5,11 +5,9 @@ use std::time::Duration;
 use mailrook_filter_api::{DeliveryInstructions, SenderAuthentication};
 use mailrook_smtp_proto::{EnhancedCode, MailCommand, ReplyCode, SmtpReply, SmtpServiceKind};
 use mailrook_store_api::{
-    MailboxRecipient, StoreError, Transmission,
-    meta::LocalRecipient,
-    shard::{JobHold, LEVEL_SIEVE},
+    MailboxRecipient, StoreError, Transmission, meta::LocalRecipient, shard::JobHold,
 };
-use mailrook_types::{Address, LocalPart};
+use mailrook_types::{Address, Feature, LocalPart};
 use tokio::time::timeout;
 
 use super::{
@@ -204,7 +202,7 @@ pub(super) async fn enqueue(
 /// Until then, an unavailable directory must not delay queueing.
 async fn has_sieve(context: &DeliveryContext<'_>) -> bool {
     let mailstore = &context.shared.dependencies.mailstore;
-    let level = timeout(LEVEL_TIMEOUT, mailstore.has_feature_level(LEVEL_SIEVE));
+    let level = timeout(LEVEL_TIMEOUT, mailstore.has_feature(Feature::Sieve));
     matches!(level.await, Ok(Ok(true)))
 }
 

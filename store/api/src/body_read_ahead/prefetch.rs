@@ -162,6 +162,7 @@ mod tests {
         AccountOperation, AccountOperationReply, AppendResult, CommandRefusal,
         DeliveryAckConfirmation, DeliveryOutcome, MaildropLockCommand, ShardAnswer, ShardQuery,
     };
+    use mailrook_types::Feature;
 
     use super::*;
     use crate::{
@@ -217,7 +218,7 @@ mod tests {
             query(AccountId, ShardQuery) -> ShardAnswer;
             read_body(AccountId, BlobHash, u32, u32) -> Bytes;
             watch_account(AccountId) -> AccountWatch;
-            has_feature_level(u32) -> bool;
+            has_feature(Feature) -> bool;
         }
     }
 

@@ -49,7 +49,8 @@ pub(crate) fn compress_chunk(raw: &[u8]) -> BodyChunk {
     }
 }
 
-/// Encodes a chunk as releases before [`LEVEL_PARTS`](mailrook_shard::LEVEL_PARTS) do.
+/// Encodes a chunk as releases before [`Feature::BodyParts`](mailrook_types::Feature::BodyParts)
+/// do.
 ///
 /// # Errors
 /// [`StoreError::Internal`] if the chunk is damaged.

@@ -1,16 +1,16 @@
 //! Typed view of a cluster-wide setting.
 
-use mailrook_meta::{LEVEL_CONDITIONAL_SETTINGS, MetaCommand, MetaRefusal, MetaReply, meta_query};
-use mailrook_types::ReplyDecoder;
+use mailrook_meta::{MetaCommand, MetaRefusal, MetaReply, meta_query};
+use mailrook_types::{Feature, ReplyDecoder};
 
 use super::{Codec, Row, Swap, UPDATE_ATTEMPTS_MAX, too_many_conflicts};
 use crate::{AccountDirectory, DirectoryCalls, StoreError};
 
 /// Setting of type `T` in the directory.
 ///
-/// Conditional writes are atomic from [`LEVEL_CONDITIONAL_SETTINGS`]. Below that level they compare
-/// and write in two steps, so a simultaneous write can be lost. An undecodable value is an error,
-/// and a write that the directory refuses is [`StoreError::Unacceptable`].
+/// Conditional writes are atomic from [`Feature::ConditionalSettings`]. Below that level they
+/// compare and write in two steps, so a simultaneous write can be lost. An undecodable value is an
+/// error, and a write that the directory refuses is [`StoreError::Unacceptable`].
 pub struct Setting<'a, T> {
     name: &'a str,
     codec: Codec<T>,
@@ -116,7 +116,7 @@ async fn swap(
 ) -> Result<Swap, StoreError> {
     let name = name.to_owned();
     let cluster = directory.read(meta_query::cluster_settings()).await?;
-    if cluster.feature_level >= LEVEL_CONDITIONAL_SETTINGS {
+    if cluster.feature_level >= Feature::ConditionalSettings.level() {
         let command = MetaCommand::CompareAndPutSetting {
             name,
             expected,

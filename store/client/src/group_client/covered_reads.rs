@@ -16,7 +16,7 @@ use mailrook_cluster::{ConsensusGroup, GroupError};
 use mailrook_kv::KvError;
 use mailrook_mailbox::{ShardAnswer, ShardQuery, execute_query};
 use mailrook_store_api::{Leadership, StoreError};
-use mailrook_types::ShardId;
+use mailrook_types::{Feature, ShardId};
 
 use super::{CallEffect, GroupClient, answer_shard_query, internal};
 use crate::{
@@ -25,9 +25,6 @@ use crate::{
     read_offload::is_long_query,
     wire::{self, GroupFailure, StoreRequestKind},
 };
-
-/// Feature level since which [`StoreRequestKind::CoveredQuery`] exists.
-const LEVEL_COVERED_QUERIES: u32 = 14;
 
 /// Length of the term and the applied index.
 const HEAD_BYTES: usize = 16;
@@ -50,7 +47,7 @@ impl StoreClient {
                     Ok(groups.answer(&group, query, term.is_some()).await?)
                 }
                 CallTarget::Remote(node) => {
-                    let term = term.filter(|_| self.has_reached(LEVEL_COVERED_QUERIES));
+                    let term = term.filter(|_| self.has_reached(Feature::CoveredQueries));
                     let request = groups.encode_query(shard, query, term);
                     let answer = ShardAnswer::decode(&groups.call(node, request).await?);
                     Ok(answer.map_err(|error| KvError::Engine(error.to_string())))

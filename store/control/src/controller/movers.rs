@@ -6,12 +6,10 @@ use std::{
     time::Duration,
 };
 
-use mailrook_meta::{
-    LEVEL_ACCOUNT_MOVES, MOVES_PER_COMMAND_MAX, SETTING_MOVE_RATE, SETTING_MOVES_PAUSED,
-};
+use mailrook_meta::{MOVES_PER_COMMAND_MAX, SETTING_MOVE_RATE, SETTING_MOVES_PAUSED};
 use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_supervisor::catch_panic;
-use mailrook_types::ShardId;
+use mailrook_types::{Feature, ShardId};
 use tokio::{task::JoinSet, time::Instant};
 
 use super::{
@@ -21,7 +19,6 @@ use super::{
 use crate::{
     account_mover::{AccountMoveThrottle, AccountMover, MOVED_ACCOUNT_RETENTION, is_urgent},
     cluster_state::ClusterState,
-    feature_levels::LEVEL_SLOT_MOVES,
     slot_mover::{SLOTS_PER_MOVE, SlotMover},
 };
 
@@ -58,7 +55,9 @@ impl Movers {
     /// Starts a task that moves table slots to shards with too few of them.
     pub(super) fn balance_slots(&mut self, context: &ClusterController, cluster: &ClusterState) {
         while self.slot_movers.try_join_next().is_some() {}
-        if !self.slot_movers.is_empty() || cluster.settings.feature_level < LEVEL_SLOT_MOVES {
+        if !self.slot_movers.is_empty()
+            || cluster.settings.feature_level < Feature::SlotMoves.level()
+        {
             return;
         }
         let mover = SlotMover {
@@ -101,7 +100,7 @@ impl Movers {
         }
         self.postponed_moves
             .retain(|_, until| *until > Instant::now());
-        if cluster.settings.feature_level < LEVEL_ACCOUNT_MOVES {
+        if cluster.settings.feature_level < Feature::AccountMoves.level() {
             return Ok(());
         }
         self.update_throttle(context).await?;

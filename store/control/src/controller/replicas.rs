@@ -9,14 +9,13 @@ use futures::future::BoxFuture;
 use mailrook_placement::{PlacementAction, PlannedAction};
 use mailrook_supervisor::catch_panic;
 use mailrook_transport::NodeName;
-use mailrook_types::{NodeId, ShardId};
+use mailrook_types::{Feature, NodeId, ShardId};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use super::{ClusterController, STEP_MAX};
 use crate::{
     cluster_state::ClusterState,
-    feature_levels::LEVEL_REPLICA_REMOVAL,
     placement_executor::{PlacementExecutor, PlacementStepError},
     replica_repair::{self, next_removal_step},
     wire::ControlRequest,
@@ -189,6 +188,6 @@ fn placement_executor(
         network: Arc::clone(&context.network),
         control_service: Arc::clone(&context.control_service),
         group: group.cloned(),
-        can_remove_replicas: cluster.settings.feature_level >= LEVEL_REPLICA_REMOVAL,
+        can_remove_replicas: cluster.settings.feature_level >= Feature::ReplicaRemoval.level(),
     }
 }

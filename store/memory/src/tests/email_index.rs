@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use mailrook_mailbox::{EmailRecord, LEVEL_EMAILS, MailboxRef};
+use mailrook_mailbox::{EmailRecord, MailboxRef};
 use mailrook_meta::{MetaCommand, MetaReply, NewAccount};
 use mailrook_store_api::{AccountDirectory, AppendRequest, Mailstore, PreparedMessage};
 use mailrook_types::{
-    AccountId, Address, Domain, Flags, MailboxName, MessageId, ThreadId, Timestamp,
+    AccountId, Address, Domain, Feature, Flags, MailboxName, MessageId, ThreadId, Timestamp,
 };
 
 use crate::MemoryCluster;
@@ -52,14 +52,14 @@ async fn old_mail_is_in_the_same_threads_as_new_mail() {
         let cluster = MemoryCluster::new();
         let store: &dyn Mailstore = &cluster;
         let account = account(&cluster).await;
-        cluster.set_level(LEVEL_EMAILS - 1);
+        cluster.set_level(Feature::Emails.level() - 1);
         for (number, header) in [QUESTION, ANSWER, OTHER].iter().enumerate() {
             if number == old {
-                cluster.set_level(LEVEL_EMAILS);
+                cluster.set_level(Feature::Emails.level());
             }
             append(store, account, header).await;
         }
-        cluster.set_level(LEVEL_EMAILS);
+        cluster.set_level(Feature::Emails.level());
         let ids = vec![MessageId(2), MessageId(9), MessageId(1), MessageId(3)];
         let emails = store.emails(account, ids, true).await.unwrap().unwrap();
         let thread = |email: &EmailRecord| (email.message.0, email.thread.0);

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use futures::FutureExt;
-use mailrook_meta::{LEVEL_CONDITIONAL_SETTINGS, MetaAnswer, MetaCommand, MetaQuery, MetaReply};
+use mailrook_meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply};
 use mailrook_store_api::{
     AccountDirectory, StoreError, StoreFuture,
     shard::SharedTableId,
     shared_state::{Change, Codec, Edit, NotACounter, Setting, Swap, Table, UPDATE_ATTEMPTS_MAX},
 };
-use mailrook_types::Timestamp;
+use mailrook_types::{Feature, Timestamp};
 
 use crate::MemoryCluster;
 
@@ -115,7 +115,7 @@ impl AccountDirectory for OlderDirectory {
         Box::pin(async move {
             let mut answer = AccountDirectory::query(&self.0, query).await?;
             if let MetaAnswer::ClusterSettings(settings) = &mut answer {
-                settings.feature_level = LEVEL_CONDITIONAL_SETTINGS - 1;
+                settings.feature_level = Feature::ConditionalSettings.level() - 1;
             }
             Ok(answer)
         })

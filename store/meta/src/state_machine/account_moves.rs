@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use mailrook_types::{AccountId, ShardId};
+use mailrook_types::{AccountId, Feature, ShardId};
 
 use super::{CommandHandler, HandlerError, HandlerResult, invalid, limit};
 use crate::{
-    AccountCopyProgress, AccountMove, AccountMoveState, FINISHED_MOVES_KEPT,
-    LEVEL_UNRECORDED_MOVES, MOVES_PER_COMMAND_MAX, MetaRefusal, MetaReply, PENDING_MOVES_MAX, key,
+    AccountCopyProgress, AccountMove, AccountMoveState, FINISHED_MOVES_KEPT, MOVES_PER_COMMAND_MAX,
+    MetaRefusal, MetaReply, PENDING_MOVES_MAX, key,
     tables::{LastAccountMove, delete, put},
 };
 
@@ -287,7 +287,7 @@ impl CommandHandler<'_, '_> {
         &mut self,
         is_old: impl Fn(&AccountMove) -> bool,
     ) -> Result<(Vec<AccountMove>, i64), HandlerError> {
-        if self.tables().cluster_settings()?.feature_level < LEVEL_UNRECORDED_MOVES {
+        if self.tables().cluster_settings()?.feature_level < Feature::UnrecordedMoves.level() {
             // Behave like older versions, whose replicas must stay identical.
             return Ok((self.tables().account_moves(0, 2)?, i64::MIN));
         }

@@ -1,13 +1,12 @@
 //! Commands that add, change and remove accounts.
 
 use mailrook_kv::KvError;
-use mailrook_types::{AccountId, Address, ShardId};
+use mailrook_types::{AccountId, Address, Feature, ShardId};
 
 use super::{CommandHandler, HandlerError, HandlerResult};
 use crate::{
-    AccountHome, AccountRecord, AliasRecord, Credential, ForeignPassword, LEVEL_APP_PASSWORDS,
-    MetaRefusal, MetaReply, NewAccount, PendingAccountRemoval, PolicyKey, PolicyKind,
-    PolicySubject, key,
+    AccountHome, AccountRecord, AliasRecord, Credential, ForeignPassword, MetaRefusal, MetaReply,
+    NewAccount, PendingAccountRemoval, PolicyKey, PolicyKind, PolicySubject, key,
     tables::{delete, put},
 };
 
@@ -182,7 +181,7 @@ impl CommandHandler<'_, '_> {
             record.credentials_version += 1;
             // Browser sessions end permanently: they are not revived when the account is enabled
             // again.
-            if !enabled && self.feature_level()? >= LEVEL_APP_PASSWORDS {
+            if !enabled && self.feature_level()? >= Feature::AppPasswords.level() {
                 super::revocations::renew_password_versions(&mut record);
             }
             self.put_account(&record);

@@ -1,13 +1,11 @@
 //! Commands that set and remove account passwords.
 
-use mailrook_types::Address;
+use mailrook_types::{Address, Feature};
 
 use super::{
     CommandHandler, HandlerError, HandlerResult, foreign_passwords::refuse_if_in_ldap, limit,
 };
-use crate::{
-    AccountRecord, Credential, CredentialScope, LEVEL_APP_PASSWORDS, MetaRefusal, MetaReply,
-};
+use crate::{AccountRecord, Credential, CredentialScope, MetaRefusal, MetaReply};
 
 /// Maximum number of passwords per account: one for each of a person's devices. Every login reads them all.
 pub const CREDENTIALS_MAX: usize = 32;
@@ -35,7 +33,7 @@ pub(super) fn check_credential(credential: &Credential, level: u32) -> Result<()
     }
     // A list longer than the number of scopes must contain duplicates. Versions below this level
     // know three scopes.
-    if level < LEVEL_APP_PASSWORDS && credential.scopes.len() > 3 {
+    if level < Feature::AppPasswords.level() && credential.scopes.len() > 3 {
         return Err(limit("a password has at most three scopes".to_owned()));
     }
     if credential.scopes.len() > CredentialScope::ALL.len() {

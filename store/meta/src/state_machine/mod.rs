@@ -27,11 +27,10 @@ mod slots;
 mod transactions;
 
 use mailrook_kv::{ApplyError, ApplyResult, KvError, StateMachine, StateView};
-use mailrook_types::{Address, Domain, Timestamp};
+use mailrook_types::{Address, Domain, Feature, Timestamp};
 
 use crate::{
-    AccountHome, AccountRecord, LEVEL_ACCOUNT_MOVES, LEVEL_REVOCATIONS, MetaCommand, MetaRefusal,
-    MetaReply, key,
+    AccountHome, AccountRecord, MetaCommand, MetaRefusal, MetaReply, key,
     log_entry::decode_log_entry,
     resolve::{ExpansionError, VISITED_MAX},
     tables::{DomainRow, Tables, put},
@@ -344,7 +343,7 @@ impl CommandHandler<'_, '_> {
             put(self.view, key::counter(name), &next);
         }
         // Readers of the revocation log may have seen lost entries. The gap makes them check all their sessions.
-        if self.feature_level()? >= LEVEL_REVOCATIONS {
+        if self.feature_level()? >= Feature::Revocations.level() {
             let last = self
                 .tables()
                 .counter(key::LAST_REVOCATION)?
@@ -353,13 +352,14 @@ impl CommandHandler<'_, '_> {
         }
         // Caches and old replicas may have seen lost revisions, and must not be mistaken for
         // current.
-        if self.feature_level()? >= crate::LEVEL_READ_LEASES {
+        if self.feature_level()? >= Feature::ReadLeases.level() {
             let revision = self.tables().counter(key::REVISION)?.saturating_add(by);
             put(self.view, key::counter(key::REVISION), &revision);
         }
         // The lost entries may have moved accounts. Older versions do not mark moves as doubtful,
         // so neither does this one below the feature level for moves.
-        let moving = self.tables().cluster_settings()?.feature_level >= LEVEL_ACCOUNT_MOVES;
+        let moving =
+            self.tables().cluster_settings()?.feature_level >= Feature::AccountMoves.level();
         for name in [key::NEXT_SLOT_MOVE, key::NEXT_ACCOUNT_MOVE] {
             let moves = self.tables().counter(name)?;
             if moves > 0 || moving {

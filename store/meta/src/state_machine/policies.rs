@@ -4,10 +4,11 @@
 use std::collections::{BTreeMap, HashSet};
 
 use mailrook_kv::KvError;
+use mailrook_types::Feature;
 
 use super::{CommandHandler, HandlerError, HandlerResult, invalid, limit};
 use crate::{
-    LEVEL_POLICY_LOG, MetaRefusal, MetaReply, POLICIES_MAX, POLICY_BYTES_MAX, POLICY_CHANGES_MAX,
+    MetaRefusal, MetaReply, POLICIES_MAX, POLICY_BYTES_MAX, POLICY_CHANGES_MAX,
     POLICY_NAME_BYTES_MAX, PolicyChange, PolicyKey, PolicyKind, PolicyRecord, PolicySubject, key,
     policy_log::PolicyLogEntry,
     tables::{delete, put},
@@ -161,7 +162,7 @@ impl CommandHandler<'_, '_> {
         self.follow_limits(&record.key)?;
         // A suspension changes no account record, so nothing else would end its open sessions.
         if record.key.kind == PolicyKind::DOMAIN_SUSPENSION
-            && self.feature_level()? >= crate::LEVEL_ACCESS
+            && self.feature_level()? >= Feature::DomainSuspension.level()
         {
             self.recheck_all_sessions()?;
         }
@@ -181,7 +182,7 @@ impl CommandHandler<'_, '_> {
 
     /// Appends a key to the log of its kind. Must be called before the kind's version advances.
     fn log_policy(&mut self, of: &PolicyKey) -> Result<(), KvError> {
-        if of.kind.is_logged() && self.feature_level()? >= LEVEL_POLICY_LOG {
+        if of.kind.is_logged() && self.feature_level()? >= Feature::PolicyLog.level() {
             let version = self.tables().setting(&of.kind.version_setting())?;
             let entry = PolicyLogEntry {
                 version_before: version.unwrap_or_default(),

@@ -1,10 +1,10 @@
 //! Commands that end sessions, and the writing side of the revocation log.
 
 use mailrook_kv::KvError;
-use mailrook_types::AccountId;
+use mailrook_types::{AccountId, Feature};
 
 use super::{CommandHandler, HandlerResult};
-use crate::{AccountRecord, LEVEL_REVOCATIONS, MetaCommand, MetaReply, key, tables::put};
+use crate::{AccountRecord, MetaCommand, MetaReply, key, tables::put};
 
 /// True if the command can take access away from an open session.
 pub(super) fn may_revoke(command: &MetaCommand) -> bool {
@@ -58,7 +58,7 @@ impl CommandHandler<'_, '_> {
     /// Appends the account of a reply to the revocation log.
     pub(super) fn log_revocation(&mut self, reply: &MetaReply) -> Result<(), KvError> {
         if let MetaReply::Account(record) | MetaReply::Removed(record) = reply
-            && self.feature_level()? >= LEVEL_REVOCATIONS
+            && self.feature_level()? >= Feature::Revocations.level()
         {
             self.append_revocation(record.id)?;
         }

@@ -10,7 +10,7 @@ use mailrook_meta::{
     PolicySubject,
 };
 use mailrook_types::{
-    AccountId, Address, Domain, NodeId, OperationId, ShardId, StoreClientId, Timestamp,
+    AccountId, Address, Domain, Feature, NodeId, OperationId, ShardId, StoreClientId, Timestamp,
 };
 
 fn address(text: &str) -> Address {
@@ -410,5 +410,8 @@ fn ldap_credential() {
         credential: Some(credential),
         ..new_account()
     };
-    assert!(MetaCommand::AddAccount(new).concerns_foreign_password());
+    assert_eq!(
+        MetaCommand::AddAccount(new).required_feature(),
+        Feature::ForeignPasswords
+    );
 }

@@ -15,10 +15,11 @@ use mailrook_store_api::{
     MailstoreCalls, OperationTracker, StoreError, batch_card_writes,
     shard::{
         CardId, CardOutcome, CardWrite, CommandRefusal, ContactsOperation, ContactsState,
-        LEVEL_CONTACTS, account_operation,
+        account_operation,
         limits::{CARDS_BYTES_MAX, CARDS_MAX},
     },
 };
+use mailrook_types::Feature;
 use serde_json::json;
 use tokio::task::yield_now;
 
@@ -41,10 +42,9 @@ pub(crate) async fn set(
     let set = SetArguments::take(&mut arguments, &context.limits)?;
     arguments.finish()?;
     let (store, account) = (&methods.store, context.account(&set.account_id)?);
-    let is_supported = store.has_feature_level(LEVEL_CONTACTS).await;
-    if !is_supported.map_err(store_error)? {
-        let text = "contacts are unavailable until all nodes of the cluster are upgraded";
-        return Err(MethodError::new(MethodErrorType::Forbidden, text));
+    let required = store.require(Feature::Contacts).await;
+    if let Err(disabled) = required.map_err(store_error)? {
+        return Err(MethodError::new(MethodErrorType::Forbidden, disabled));
     }
     let state = found(store.cards(account, &[]).await)?.state;
     let old_state = state_string(state);

@@ -36,9 +36,8 @@ use mailrook_cache::Cache;
 use mailrook_jmap::{Arguments, CallContext, Invocation, MethodError, MethodErrorType, Methods};
 use mailrook_store_api::{
     AccountDirectory, Mailstore, SharedTables, StoreError, message_scan::SearchMemory,
-    shard::LEVEL_EMAILS,
 };
-use mailrook_types::{AccountId, MailboxName, MessageId, ModSeq};
+use mailrook_types::{AccountId, Feature, MailboxName, MessageId, ModSeq};
 use serde_json::{Value, json};
 
 pub use crate::{
@@ -156,14 +155,12 @@ impl MailMethods {
         call: Invocation,
         context: &mut CallContext,
     ) -> Result<Vec<Invocation>, MethodError> {
-        if !self
-            .store
-            .has_feature_level(LEVEL_EMAILS)
-            .await
-            .map_err(store_error)?
-        {
-            let text = "JMAP is unavailable until all nodes of the cluster are upgraded";
-            return Err(MethodError::new(MethodErrorType::ServerUnavailable, text));
+        let required = self.store.require(Feature::Emails).await;
+        if let Err(disabled) = required.map_err(store_error)? {
+            return Err(MethodError::new(
+                MethodErrorType::ServerUnavailable,
+                disabled,
+            ));
         }
         let arguments = Arguments::new(call.arguments);
         match &*call.name {

@@ -4,11 +4,9 @@ use mailrook_jmap::{
     Arguments, CallContext, Invocation, MethodError, SetArguments, SetError, SetErrorType,
 };
 use mailrook_store_api::{
-    DirectoryCalls, StoreError,
-    display_name::DisplayName,
-    meta::{LEVEL_ACCESS, meta_query},
-    policies,
+    DirectoryCalls, StoreError, display_name::DisplayName, meta::meta_query, policies,
 };
+use mailrook_types::Feature;
 use serde_json::{Map, Value};
 
 use crate::{PrincipalMethods, read_error, refuse_set, view::View};
@@ -63,9 +61,8 @@ impl PrincipalMethods {
             return Ok(Err(forbidden("your name is managed in the LDAP directory")));
         }
         let cluster = self.directory.read(meta_query::cluster_settings()).await?;
-        if cluster.feature_level < LEVEL_ACCESS {
-            let why = "names cannot be changed until the server's upgrade is complete";
-            return Ok(Err(forbidden(why)));
+        if let Err(disabled) = Feature::DisplayNames.require(cluster.feature_level) {
+            return Ok(Err(forbidden(disabled)));
         }
         let change = DisplayName::change(view.user, name.as_ref());
         let changed = policies::change(&*self.directory, vec![change]).await?;

@@ -13,11 +13,11 @@ use mailrook_store_api::{
     StoreError,
     delegation::DelegatedAccess,
     display_name::DisplayName,
-    meta::{LEVEL_ACCESS, LoginAccount, PolicyKind, PolicySelection, PolicySubject},
+    meta::{LoginAccount, PolicyKind, PolicySelection, PolicySubject},
     policies,
     shard::{CommandRefusal, SERVER_MAILBOX_ID},
 };
-use mailrook_types::{AccountId, Address, Rights};
+use mailrook_types::{AccountId, Address, Feature, Rights};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -62,7 +62,7 @@ impl SubmissionMethods {
         let member = PolicySubject::Account(user.record.id);
         let selection = PolicySelection::GrantedTo(PolicyKind::SEND_AS, member.clone());
         let grants = policies::records(&*self.directory, selection).await?;
-        if grants.is_empty() || !self.mailstore.has_feature_level(LEVEL_ACCESS).await? {
+        if grants.is_empty() || !self.mailstore.has_feature(Feature::TeamIdentities).await? {
             return Ok(Vec::new());
         }
         let mut shares = DelegatedAccess::of(&*self.directory, member).await?;

@@ -2,8 +2,9 @@
 
 use mailrook_store_api::{
     StoreFuture,
-    meta::{LEVEL_ACCESS, MetaAnswer, MetaQuery, MetaReply},
+    meta::{MetaAnswer, MetaQuery, MetaReply},
 };
+use mailrook_types::Feature;
 
 use super::*;
 use crate::{
@@ -12,7 +13,7 @@ use crate::{
     password_changes::{RENEWAL_WINDOW, RENEWALS_MAX, renew_password},
 };
 
-/// Directory of a cluster that has not reached [`LEVEL_ACCESS`].
+/// Directory of a cluster that has not reached [`Feature::PasswordRenewal`].
 struct OlderDirectory(MemoryCluster);
 
 impl AccountDirectory for OlderDirectory {
@@ -24,7 +25,7 @@ impl AccountDirectory for OlderDirectory {
         Box::pin(async move {
             let mut answer = AccountDirectory::query(&self.0, query).await?;
             if let MetaAnswer::ClusterSettings(settings) = &mut answer {
-                settings.feature_level = LEVEL_ACCESS - 1;
+                settings.feature_level = Feature::PasswordRenewal.level() - 1;
             }
             Ok(answer)
         })

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use mailrook_store_api::{
     DeliveryRequest, MailboxRecipient, PreparedMessage, domain_controls::is_suspended,
 };
-use mailrook_types::{Address, Domain, Flags, Timestamp};
+use mailrook_types::{Address, Domain, Feature, Flags, Timestamp};
 
 use super::*;
 
@@ -500,7 +500,7 @@ async fn rename_cannot_escape_an_enforced_rule() {
 async fn controls_are_refused_below_level_14() {
     let mut caller = Caller::new(&own(Role::Domain)).await;
     let root = caller.site.token(&RoleGrant::SITE).await;
-    caller.site.set_level(13);
+    caller.site.set_level(Feature::DomainLimits.level() - 1);
     let default = json!({"domain": "own.test", "bytes": 10});
     caller
         .assert_refused("quota/default-set", default, "feature level 14")

@@ -1,7 +1,7 @@
 //! The site's postmaster, on a node whose hostname `m.test` is in no local domain.
 
 use mailrook_admin_api::AdminRequest;
-use mailrook_types::Domain;
+use mailrook_types::{Domain, Feature};
 
 use super::*;
 
@@ -45,7 +45,7 @@ async fn new_customer_does_not_become_the_postmaster() {
 #[tokio::test(start_paused = true)]
 async fn upgrade_keeps_the_postmaster() {
     let site = Site::without_domains();
-    site.set_level(13);
+    site.set_level(Feature::SitePostmaster.level() - 1);
     site.add_domains(&["zoo.test", "bar.test"]).await;
     assert_eq!(site.postmaster(json!({})).await, "postmaster@bar.test");
     let choice = br#"{"domain": "zoo.test"}"#;
@@ -53,7 +53,7 @@ async fn upgrade_keeps_the_postmaster() {
     let refusal = Box::pin(site.handler.handle(request)).await.unwrap_err();
     assert!(refusal.to_string().contains("level 14"), "{refusal}");
 
-    site.set_level(14);
+    site.set_level(Feature::SitePostmaster.level());
     assert_eq!(site.postmaster(json!({})).await, "postmaster@bar.test");
     site.add_domains(&["acme.test"]).await;
     assert_eq!(site.postmaster(json!({})).await, "postmaster@bar.test");

@@ -27,7 +27,7 @@ use std::{
     thread,
 };
 
-use mailrook_store_api::shard::LEVEL_CUSTODY;
+use mailrook_types::Feature;
 use serde::{Deserialize, Serialize};
 
 use self::{history::History, ledger::Fault};
@@ -118,7 +118,7 @@ fn every_acknowledged_copy_is_accounted_for() {
         Some(seed) => seed..seed + 1,
         None => 0..number("MAILROOK_CUSTODY_SEEDS").unwrap_or(default),
     };
-    let results = run_seeds(LEVEL_CUSTODY, seeds);
+    let results = run_seeds(Feature::Custody.level(), seeds);
     let failed = Vec::from_iter(results.iter().filter(|result| !result.faults.is_empty()));
     if let Some(SeedResult {
         seed,
@@ -149,10 +149,11 @@ fn every_acknowledged_copy_is_accounted_for() {
     }
 }
 
-/// Below [`LEVEL_CUSTODY`], the queue knows recipients by address and drops what it cannot bounce.
+/// Below [`Feature::Custody`], the queue knows recipients by address and drops what it cannot
+/// bounce.
 #[test]
 fn the_ledger_finds_loss_and_misdelivery_at_the_previous_feature_level() {
-    let results = run_seeds(LEVEL_CUSTODY - 1, 0..PREVIOUS_LEVEL_SEEDS);
+    let results = run_seeds(Feature::Custody.level() - 1, 0..PREVIOUS_LEVEL_SEEDS);
     for kind in [Fault::Loss, Fault::Misdelivery] {
         let mut faults = results.iter().flat_map(|result| &result.faults);
         assert!(

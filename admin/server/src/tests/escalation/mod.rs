@@ -18,7 +18,7 @@ mod snapshot;
 use std::{env, ops::Range};
 
 use mailrook_admin_api::{OPERATIONS, Role, RoleGrant};
-use mailrook_store_api::meta::LEVEL_ACCESS;
+use mailrook_types::Feature;
 use serde_json::json;
 
 use self::{
@@ -84,7 +84,7 @@ async fn assert_no_escalation(grant: &RoleGrant, default_seeds: u64) {
         };
         outcomes.push((
             seed,
-            generator::run(grant, seed, LEVEL_ACCESS, actions).await,
+            generator::run(grant, seed, Feature::NodeAddresses.level(), actions).await,
         ));
     }
     let mut report = String::new();
@@ -140,15 +140,15 @@ fn coverage_gaps(grant: &RoleGrant, outcomes: &[&Outcome]) -> Vec<String> {
     gaps
 }
 
-/// Plays the scenarios that begin with one of these operations below [`LEVEL_ACCESS`], and checks
-/// that the oracle finds each of the faults.
+/// Plays the scenarios that begin with one of these operations below [`Feature::NodeAddresses`],
+/// and checks that the oracle finds each of the faults.
 async fn assert_found_at_previous_level(role: Role, operations: &[&str], faults: &[Fault]) {
     let mut actions = scenarios::parse(ACTIONS);
     actions.retain(|scenario| operations.contains(&scenario[0].operation));
     let outcome = generator::run(
         &limited(role),
         PREVIOUS_LEVEL_SEED,
-        LEVEL_ACCESS - 1,
+        Feature::NodeAddresses.level() - 1,
         actions,
     )
     .await;
@@ -177,8 +177,8 @@ async fn read_only_role_cannot_escalate() {
     }
 }
 
-/// Below [`LEVEL_ACCESS`], as in release 0.2.0, the directory records neither the masters of other
-/// nodes, nor the site's postmaster, nor who disabled an account, nor enforced rules.
+/// Below [`Feature::NodeAddresses`], as in release 0.2.0, the directory records neither the masters
+/// of other nodes, nor the site's postmaster, nor who disabled an account, nor enforced rules.
 #[tokio::test(start_paused = true)]
 async fn oracle_finds_the_escalations_of_the_previous_feature_level() {
     assert_found_at_previous_level(Role::HelpDesk, &[], &[Fault::MasterLogin]).await;

@@ -14,14 +14,11 @@ use mailrook_smtp_server::{
     SmtpServerDependencies, SmtpServerSettings, SubmissionRefusal,
 };
 use mailrook_store_api::{
-    AccountDirectory,
-    meta::{CredentialScope, LEVEL_ACCESS},
-    policies,
-    shard::DeduplicationKey,
+    AccountDirectory, meta::CredentialScope, policies, shard::DeduplicationKey,
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_trace::Tracer;
-use mailrook_types::{Address, Domain, ReversePath};
+use mailrook_types::{Address, Domain, Feature, ReversePath};
 use serde_json::{Value, json};
 
 use crate::{
@@ -104,7 +101,7 @@ impl Site {
         site.run("account-import", json!({"accounts": accounts}))
             .await;
         // A node publishes its masters only from this level on.
-        if level >= LEVEL_ACCESS {
+        if level >= Feature::NodeAddresses.level() {
             let node = NodeAddresses {
                 node: "m2".to_owned(),
                 hostname: hostname(),
@@ -130,6 +127,7 @@ impl Site {
             tables: store.clone(),
             queue: store.clone(),
             display_names: Arc::default(),
+            dkim_lock: Arc::default(),
             hashing: BlockingPool::new(1, 1),
             bayes: mailrook_bayes::JunkClassifier::new(store.clone()),
             host: Arc::new(host.clone()),

@@ -1,6 +1,6 @@
 //! The rank of a disable, and forwarding that outlasts one.
 
-use mailrook_store_api::meta::LEVEL_ACCESS;
+use mailrook_types::Feature;
 
 use super::*;
 
@@ -115,12 +115,12 @@ async fn enabling_in_ldap_resumes_forwarding() {
 #[tokio::test(start_paused = true)]
 async fn disable_below_the_level_is_reported_and_not_changed() {
     let (site, role) = (Site::new(false).await, domain_role());
-    site.cluster.set_level(LEVEL_ACCESS - 1);
+    site.cluster.set_level(Feature::Disablement.level() - 1);
     site.run(set_enabled(false)).await;
     site.run_as(&role, set_enabled(true)).await.unwrap();
     site.run(set_enabled(false)).await;
 
-    site.cluster.set_level(LEVEL_ACCESS);
+    site.cluster.set_level(Feature::Disablement.level());
     assert_eq!(site.exits(1).await, USERS_EXITS);
     let found = "ann@a.test is disabled, but still forwards its mail to forwarding@far.test.";
     assert_eq!(site.reported().await, [found]);
@@ -137,9 +137,9 @@ async fn disable_below_the_level_stays_reported_after_an_administrators_change()
     let activate = json!({"command": "sieve-activate", "address": ANN, "name": "out"});
     for change in [forward_to("operator@site.test"), activate] {
         let site = Site::new(false).await;
-        site.cluster.set_level(LEVEL_ACCESS - 1);
+        site.cluster.set_level(Feature::Disablement.level() - 1);
         site.run(set_enabled(false)).await;
-        site.cluster.set_level(LEVEL_ACCESS);
+        site.cluster.set_level(Feature::Disablement.level());
         site.run(change.clone()).await;
         assert_eq!(site.reported().await.len(), 1, "{change}");
         site.run(set_enabled(false)).await;

@@ -9,7 +9,7 @@ use mailrook_store_api::{
         ShardQuery,
     },
 };
-use mailrook_types::BlobHash;
+use mailrook_types::{BlobHash, Feature};
 
 use super::*;
 
@@ -51,8 +51,8 @@ impl Mailstore for LostBodies {
         self.twin.search_index()
     }
 
-    fn has_feature_level(&self, level: u32) -> StoreFuture<'_, bool> {
-        Mailstore::has_feature_level(&self.twin, level)
+    fn has_feature(&self, feature: Feature) -> StoreFuture<'_, bool> {
+        Mailstore::has_feature(&self.twin, feature)
     }
 
     fn watch_account(&self, _: AccountId) -> StoreFuture<'_, AccountWatch> {
@@ -146,6 +146,7 @@ async fn missing_body_is_reported_unless_its_message_was_expunged() {
             tables: Arc::new(twin.clone()),
             queue: Arc::new(twin.clone()),
             display_names: Arc::default(),
+            dkim_lock: Arc::default(),
             hashing: BlockingPool::new(1, 1),
             bayes: mailrook_bayes::JunkClassifier::new(Arc::new(twin.clone())),
             host: Arc::new(StillHost),

@@ -5,11 +5,8 @@ use std::{ops::RangeInclusive, time::Duration};
 
 use mailrook_cache::Cache;
 use mailrook_imap_proto::command::{Date, SearchKey};
-use mailrook_store_api::{
-    Mailstore,
-    shard::{LEVEL_KEYWORD_SEARCH, LEVEL_SHORT_READS, MessageIndexEntry},
-};
-use mailrook_types::{AccountId, Keyword, MailboxId, SystemFlags, Timestamp, Uid, UidSet};
+use mailrook_store_api::{Mailstore, shard::MessageIndexEntry};
+use mailrook_types::{AccountId, Feature, Keyword, MailboxId, SystemFlags, Timestamp, Uid, UidSet};
 
 use super::scan::INDEX_PAGE;
 use crate::{
@@ -96,7 +93,7 @@ impl SearchBounds {
     ) -> Result<bool, CommandError> {
         let flags = (self.with, self.without);
         if flags == (SystemFlags::NONE, SystemFlags::NONE)
-            || !store.has_feature_level(LEVEL_SHORT_READS).await?
+            || !store.has_feature(Feature::ShortReads).await?
         {
             return Ok(false);
         }
@@ -117,7 +114,7 @@ impl SearchBounds {
         selected: &SelectedMailbox,
     ) -> Result<(), CommandError> {
         if let Some(keyword) = self.keyword.take()
-            && store.has_known_feature_level(LEVEL_KEYWORD_SEARCH).await?
+            && store.has_known_feature(Feature::KeywordSearch).await?
         {
             let found = store
                 .keyword_candidates(selected.account, selected.id, self.uids.take(), keyword)

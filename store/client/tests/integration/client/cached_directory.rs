@@ -7,10 +7,10 @@ use std::sync::{
 
 use mailrook_cluster::{ConsensusGroup, GroupError};
 use mailrook_kv::ReadView;
-use mailrook_meta::{LEVEL_READ_LEASES, RecipientResolution};
+use mailrook_meta::RecipientResolution;
 use mailrook_store_api::AccountDirectory;
 use mailrook_store_client::StoreClientOptions;
-use mailrook_types::{Address, ShardId};
+use mailrook_types::{Address, Feature, ShardId};
 use tokio::task::coop::{consume_budget, has_budget_remaining};
 
 use crate::client::rig::{Meddler, add_account, client_of, meddled_client, open, raise_level};
@@ -38,7 +38,7 @@ async fn a_standalone_server_reads_once_per_revision() {
     let options = StoreClientOptions::default();
     let reads = Arc::new(AtomicUsize::new(0));
     let client = meddled_client(&node, options, || CountReads(Arc::clone(&reads))).await;
-    raise_level(&client, LEVEL_READ_LEASES).await;
+    raise_level(&client, Feature::ReadLeases.level()).await;
     add_account(&client, "alice").await;
     // The commands of an independent client reach the cache only through the replica.
     let groups = node.groups().map(|group| (group.shard(), group)).collect();

@@ -15,9 +15,7 @@ use crate::client::rig::{
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_cluster::{CommitPosition, ConsensusGroup, Node, NodeOptions, RaftRole};
-use mailrook_mailbox::{
-    LEVEL_POP3_LOCK, MailboxRef, MaildropLockAction, MaildropLockCommand, MaildropLockHolder,
-};
+use mailrook_mailbox::{MailboxRef, MaildropLockAction, MaildropLockCommand, MaildropLockHolder};
 use mailrook_meta::{MetaAnswer, MetaQuery};
 use mailrook_store_api::{
     AccountDirectory, AppendRequest, MaildropLockOutcome, Mailstore, StallObserver, StoreError,
@@ -31,7 +29,8 @@ use mailrook_transport::{
     ITEM_BYTES_MAX, NodeChannel, NodeRequestError, NodeRequestHandler, RequestHandlers,
 };
 use mailrook_types::{
-    AccountId, Flags, MailboxName, NodeId, ShardId, StalledCallCause, Timestamp, Uid, UidSet,
+    AccountId, Feature, Flags, MailboxName, NodeId, ShardId, StalledCallCause, Timestamp, Uid,
+    UidSet,
 };
 use parking_lot::Mutex;
 
@@ -277,7 +276,11 @@ async fn a_maildrop_stays_locked_when_a_leader_dies() {
     let mut cluster = Cluster::new(3, 0).await;
     let first = *cluster.members.keys().next().unwrap();
     let account = add_account(&cluster.members[&first].client, "user").await;
-    raise_level(&cluster.members[&first].client, LEVEL_POP3_LOCK).await;
+    raise_level(
+        &cluster.members[&first].client,
+        Feature::MaildropLocks.level(),
+    )
+    .await;
     let dead = cluster.until_led(ShardId(1)).await;
     let survivors = cluster.members.iter().filter(|(id, _)| **id != dead);
     let clients: Vec<StoreClient> = survivors.map(|(_, member)| member.client.clone()).collect();

@@ -14,7 +14,7 @@ use futures::{FutureExt, future::BoxFuture};
 use mailrook_cluster::{ConsensusGroup, GroupError, Node};
 use mailrook_mailbox::{
     AccountOperation, CommandRefusal, DeduplicationKey, DeliveryAckConfirmation, DeliveryOutcome,
-    LEVEL_LATE_TRANSMISSIONS, MailboxRef, SharedTableId, SharedTableOp, SharedTableReply,
+    MailboxRef, SharedTableId, SharedTableOp, SharedTableReply,
 };
 use mailrook_meta::{Credential, MetaCommand, MetaReply};
 use mailrook_store_api::{
@@ -23,7 +23,7 @@ use mailrook_store_api::{
 };
 use mailrook_store_client::{StoreClient, StoreClientOptions};
 use mailrook_types::{
-    AccountId, Address, FlagUpdate, Flags, MailboxName, SystemFlags, Timestamp, UidSet,
+    AccountId, Address, Feature, FlagUpdate, Flags, MailboxName, SystemFlags, Timestamp, UidSet,
 };
 
 use crate::client::rig::{Meddler, add_account, meddled_client, message, open, raise_level};
@@ -322,7 +322,7 @@ async fn a_delivery_that_was_held_back_is_no_new_message() {
     let dir = tempfile::tempdir().unwrap();
     let node = open(dir.path()).await;
     let client = forgetful_client(&node).await;
-    raise_level(&client, LEVEL_LATE_TRANSMISSIONS).await;
+    raise_level(&client, Feature::LateTransmissions.level()).await;
     let account = add_account(&client, "user").await;
     let same = message("the same bytes");
     let deliver = async |delivery| {

@@ -8,12 +8,11 @@ use std::sync::{
 use mailrook_cluster::{Node, NodeOptions};
 use mailrook_kv::{ApplyError, ApplyResult, KvError, StateMachine, StateView};
 use mailrook_mailbox::{
-    AccountOperation, LEVEL_SHARING, MailboxRef, ShardStateMachine, has_bodies_to_free,
-    has_overdue_cleanup,
+    AccountOperation, MailboxRef, ShardStateMachine, has_bodies_to_free, has_overdue_cleanup,
 };
 use mailrook_store_api::{AppendRequest, Mailstore};
 use mailrook_store_client::{StoreClientOptions, state_machine_factory};
-use mailrook_types::{Flags, MailboxName, ShardId, Timestamp};
+use mailrook_types::{Feature, Flags, MailboxName, ShardId, Timestamp};
 
 use crate::client::rig::{
     add_account, client_of, closing::wait_for_close_at_end, message, open, raise_level,
@@ -199,7 +198,7 @@ async fn bodies_are_removed_sooner_on_a_full_disk() {
         0,
         "not all nodes know the command"
     );
-    raise_level(&client, LEVEL_SHARING).await;
+    raise_level(&client, Feature::EarlyBodyRemoval.level()).await;
     assert_eq!(client.remove_unused_bodies().await.unwrap(), 1);
     assert!(!is_left());
     assert_eq!(client.remove_unused_bodies().await.unwrap(), 0);

@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 
-use mailrook_mailbox::{AccountOperation, LEVEL_KEYWORD_RECLAIM, MailboxRef, limits::KEYWORDS_MAX};
+use mailrook_mailbox::{AccountOperation, MailboxRef, limits::KEYWORDS_MAX};
 use mailrook_store_api::{AppendRequest, Mailstore};
 use mailrook_store_client::StoreClientOptions;
-use mailrook_types::{FlagUpdate, Flags, Keyword, MailboxName, SystemFlags, Timestamp};
+use mailrook_types::{Feature, FlagUpdate, Flags, Keyword, MailboxName, SystemFlags, Timestamp};
 
 use crate::client::rig::{add_account, client_of, message, open, raise_level};
 
@@ -49,7 +49,7 @@ async fn unused_keywords_are_reclaimed_once_all_nodes_can() {
     label(0..1).await.unwrap();
     let many = 1000..1000 + KEYWORDS_MAX - 1;
     assert!(label(many.clone()).await.unwrap_err().is_keyword_limit());
-    raise_level(&client, LEVEL_KEYWORD_RECLAIM).await;
+    raise_level(&client, Feature::KeywordReclaim.level()).await;
     label(many).await.unwrap();
     append(2000..2001).await.unwrap();
     // Now all are in use.

@@ -2,12 +2,12 @@
 //! once or not at all. It uses a real node whose groups lose every second reply.
 
 use mailrook_mailbox::{
-    AccountOperation, AccountOperationReply, CommandRefusal, LEVEL_POP3_LOCK, MailboxRef,
-    MaildropLockAction, MaildropLockCommand, MaildropLockHolder,
+    AccountOperation, AccountOperationReply, CommandRefusal, MailboxRef, MaildropLockAction,
+    MaildropLockCommand, MaildropLockHolder,
 };
 use mailrook_store_api::{AppendRequest, MaildropLockOutcome, Mailstore, OperationTracker};
 use mailrook_store_client::StoreClient;
-use mailrook_types::{AccountId, Flags, MailboxId, MailboxName, Timestamp, Uid, UidSet};
+use mailrook_types::{AccountId, Feature, Flags, MailboxId, MailboxName, Timestamp, Uid, UidSet};
 
 use crate::client::{
     exactly_once::forgetful_client,
@@ -100,7 +100,7 @@ async fn one_process_at_a_time_holds_a_maildrop() {
     for session in [&first, &second] {
         assert_eq!(session.step(TAKE).await, NOT_YET, "not all nodes know it");
     }
-    raise_level(&one, LEVEL_POP3_LOCK).await;
+    raise_level(&one, Feature::MaildropLocks.level()).await;
     assert_eq!(first.step(TAKE).await, DONE);
     assert_eq!(second.step(TAKE).await, IN_USE);
     assert_eq!(second.step(RENEW).await, Err(CommandRefusal::MaildropLost));

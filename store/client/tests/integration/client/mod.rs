@@ -9,6 +9,7 @@ mod cluster;
 mod delivery;
 mod exactly_once;
 mod expiry;
+mod features;
 mod keywords;
 mod log_time;
 mod maildrop;

@@ -5,15 +5,14 @@ use std::{sync::Arc, time::Duration};
 
 use mailrook_mailbox::{
     ClaimedDeliveryJob, Custody, DeduplicationKey, DeliveryJobReport, HoldOwner, HoldReason,
-    JobClaimRequest, JobHold, JobReportOutcome, LEVEL_CUSTODY, LEVEL_IRREGULAR_ADDRESSES,
-    LEVEL_PARTS, LEVEL_QUEUE, NewDeliveryJob, QueuedEnvelope, QueuedMessageOrigin, QueuedRecipient,
-    SenderTrust, TransportRequirements,
+    JobClaimRequest, JobHold, JobReportOutcome, NewDeliveryJob, QueuedEnvelope,
+    QueuedMessageOrigin, QueuedRecipient, SenderTrust, TransportRequirements,
 };
 use mailrook_store_api::{
     EnqueueReceipt, JobReportWithDsn, MailQueue, OutgoingMessage, PreparedMessage, StoreError,
 };
 use mailrook_store_client::StoreClient;
-use mailrook_types::{Address, ReversePath, ShardId, StoreClientId, Timestamp};
+use mailrook_types::{Address, Feature, ReversePath, ShardId, StoreClientId, Timestamp};
 
 use crate::client::{
     exactly_once::forgetful_client,
@@ -122,7 +121,7 @@ async fn a_message_is_queued_once_and_claimed_on_its_shard() {
         matches!(&early, Err(StoreError::Unavailable(why)) if why.contains("feature level 8")),
         "{early:?}"
     );
-    raise_level(&client, LEVEL_QUEUE).await;
+    raise_level(&client, Feature::Queue.level()).await;
     let queued = client.enqueue(mail(&text, &to), key, None).await.unwrap();
     assert!(queued.message.is_some());
     let again = client.enqueue(mail(&text, &to), key, None).await.unwrap();
@@ -171,7 +170,7 @@ async fn a_message_is_queued_once_and_claimed_on_its_shard() {
             ));
         }
     }
-    raise_level(&client, LEVEL_IRREGULAR_ADDRESSES).await;
+    raise_level(&client, Feature::IrregularAddresses.level()).await;
     let queued = client.enqueue(mail(&text, &odd), None, None).await.unwrap();
     let summary = client.summary(queued.shard).await.unwrap();
     let destinations = summary.destinations.iter();
@@ -191,9 +190,9 @@ async fn custody_reaches_the_shard_only_from_its_feature_level() {
         detail: "ada".to_owned(),
         since: Timestamp(1),
     };
-    for level in [LEVEL_CUSTODY - 1, LEVEL_CUSTODY] {
+    for level in [Feature::Custody.level() - 1, Feature::Custody.level()] {
         raise_level(&client, level).await;
-        let has_custody = level == LEVEL_CUSTODY;
+        let has_custody = level == Feature::Custody.level();
         let mut mail = mail(&message("to others"), &["a@one.test"]);
         mail.envelope.custody.sender_trust = SenderTrust::Unverified;
         let queued = client.enqueue(mail, None, None).await.unwrap();
@@ -228,7 +227,7 @@ async fn a_large_message_goes_ahead_in_chunks_and_so_does_a_large_report() {
         mailrook_store_client::StoreClientOptions::default(),
     )
     .await;
-    raise_level(&client, LEVEL_QUEUE).await;
+    raise_level(&client, Feature::Queue.level()).await;
     // Random bytes, so that compression does not shorten the message.
     let noise: Vec<u8> = (0..700_000u32)
         .flat_map(|n| n.wrapping_mul(2_654_435_761).to_le_bytes())
@@ -261,12 +260,15 @@ async fn bodies_keep_the_legacy_codec_until_the_level_is_raised() {
     let dir = tempfile::tempdir().unwrap();
     let node = open(dir.path()).await;
     let client = forgetful_client(&node).await;
-    for level in [LEVEL_PARTS - 1, LEVEL_PARTS] {
+    for level in [Feature::BodyParts.level() - 1, Feature::BodyParts.level()] {
         raise_level(&client, level).await;
         let body = message(&format!("level {level} ").repeat(50));
         let queued = client.enqueue(mail(&body, &["a@one.test"]), None, None);
         let shard = queued.await.unwrap().shard;
         let chunks = client.read_body_chunks(shard, body.hash(), 0, 1).await;
-        assert_eq!(chunks.unwrap().unwrap()[0].is_legacy(), level < LEVEL_PARTS);
+        assert_eq!(
+            chunks.unwrap().unwrap()[0].is_legacy(),
+            level < Feature::BodyParts.level()
+        );
     }
 }

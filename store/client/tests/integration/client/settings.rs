@@ -1,11 +1,12 @@
 //! Conditional writes of settings depend on the feature level.
 
-use mailrook_meta::{LEVEL_CONDITIONAL_SETTINGS, MetaCommand};
+use mailrook_meta::MetaCommand;
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     shared_state::{Codec, Setting},
 };
 use mailrook_store_client::StoreClientOptions;
+use mailrook_types::Feature;
 
 use crate::client::rig::{client_of, open, raise_level};
 
@@ -18,7 +19,10 @@ async fn setting_is_updated_at_any_level_and_the_conditional_command_needs_its_o
     let groups = node.groups().map(|group| (group.shard(), group)).collect();
     let client = client_of(groups, StoreClientOptions::default()).await;
     let directory = client.cached_directory();
-    let levels = [LEVEL_CONDITIONAL_SETTINGS - 1, LEVEL_CONDITIONAL_SETTINGS];
+    let levels = [
+        Feature::ConditionalSettings.level() - 1,
+        Feature::ConditionalSettings.level(),
+    ];
     for (updates, level) in (1..).zip(levels) {
         raise_level(&client, level).await;
         let increment = |old: Option<u32>| Ok::<_, StoreError>(Some(old.unwrap_or(0) + 1));
@@ -31,7 +35,7 @@ async fn setting_is_updated_at_any_level_and_the_conditional_command_needs_its_o
             value: Some(vec![1]),
         };
         let sent = client.command(command).await;
-        match level < LEVEL_CONDITIONAL_SETTINGS {
+        match level < Feature::ConditionalSettings.level() {
             true => assert!(matches!(sent, Err(StoreError::Unacceptable(_))), "{sent:?}"),
             false => assert!(sent.is_ok(), "{sent:?}"),
         }

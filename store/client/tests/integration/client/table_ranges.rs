@@ -7,10 +7,10 @@ use std::sync::{
 
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_cluster::{ConsensusGroup, GroupError};
-use mailrook_mailbox::{LEVEL_TABLE_INDEX, LEVEL_TABLE_RANGES, SharedTableId, SharedTableOp};
+use mailrook_mailbox::{SharedTableId, SharedTableOp};
 use mailrook_store_api::SharedTables;
 use mailrook_store_client::StoreClientOptions;
-use mailrook_types::ShardId;
+use mailrook_types::{Feature, ShardId};
 
 use crate::client::rig::{Meddler, meddled_client, open, raise_level};
 
@@ -24,9 +24,9 @@ async fn pages_list_a_range_of_two_shards_in_descending_order() {
     let node = open(dir.path()).await;
     let table = SharedTableId(23);
     for level in [
-        LEVEL_TABLE_RANGES - 1,
-        LEVEL_TABLE_RANGES,
-        LEVEL_TABLE_INDEX,
+        Feature::TableRanges.level() - 1,
+        Feature::TableRanges.level(),
+        Feature::TableIndex.level(),
     ] {
         let client = meddled_client(&node, StoreClientOptions::default(), || Unchanged).await;
         raise_level(&client, level).await;
@@ -40,7 +40,7 @@ async fn pages_list_a_range_of_two_shards_in_descending_order() {
         };
         client.update((0..100).map(put).collect()).await.unwrap();
         let commands = client.index_tables().await.unwrap();
-        assert_eq!(commands > 0, level == LEVEL_TABLE_INDEX);
+        assert_eq!(commands > 0, level == Feature::TableIndex.level());
         assert_eq!(client.index_tables().await.unwrap(), 0);
         for limit in [0, 70, 200] {
             let found = client.scan(table, vec![b'k'], limit).await.unwrap();

@@ -3,12 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_meta::{
-    FeatureLevels, LEVEL_READ_LEASES, MetaCommand, MetaReply, NewAccount, NodeDescription,
-    RecipientResolution,
+    FeatureLevels, MetaCommand, MetaReply, NewAccount, NodeDescription, RecipientResolution,
 };
 use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_store_client::{CachedDirectory, StoreClient};
-use mailrook_types::{Address, Domain, NodeId, ShardId, Timestamp};
+use mailrook_types::{Address, Domain, Feature, NodeId, ShardId, Timestamp};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::survival::{
@@ -117,14 +116,14 @@ fn description(id: NodeId) -> NodeDescription {
         zone: String::new(),
         levels: FeatureLevels {
             lowest: 1,
-            highest: LEVEL_READ_LEASES,
+            highest: Feature::ReadLeases.level(),
         },
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn recipients_and_logins_do_not_reach_the_leader() {
-    let rig = Rig::new(LEVEL_READ_LEASES).await;
+    let rig = Rig::new(Feature::ReadLeases.level()).await;
     let requests = || [1, 2, 3].map(|node| rig.cluster.requests(NodeId(node)));
     let before = requests();
     for _ in 0..100 {
@@ -143,7 +142,7 @@ async fn recipients_and_logins_do_not_reach_the_leader() {
 
 #[tokio::test(start_paused = true)]
 async fn renewals_share_their_read_barriers() {
-    let rig = Rig::new(LEVEL_READ_LEASES).await;
+    let rig = Rig::new(Feature::ReadLeases.level()).await;
     let before = rig.cluster.meta_barriers();
     for _ in 0..100 {
         sleep(Duration::from_millis(10)).await;
@@ -155,7 +154,7 @@ async fn renewals_share_their_read_barriers() {
 
 #[tokio::test(start_paused = true)]
 async fn changes_show_at_once_although_replicas_lag() {
-    let rig = Rig::new(LEVEL_READ_LEASES).await;
+    let rig = Rig::new(Feature::ReadLeases.level()).await;
     rig.assert_resolves("bob", None).await;
     for node in [WITH_REPLICA, NodeId(2)] {
         rig.cluster.freeze_replicas(node);
@@ -189,7 +188,7 @@ async fn changes_show_at_once_although_replicas_lag() {
 
 #[tokio::test(start_paused = true)]
 async fn a_command_waits_out_the_lease_of_a_node_that_is_cut_off() {
-    let rig = Rig::new(LEVEL_READ_LEASES).await;
+    let rig = Rig::new(Feature::ReadLeases.level()).await;
     rig.assert_resolves("bob", None).await;
     rig.cluster.freeze_replicas(WITH_REPLICA);
     for node in [1, 2, 3].map(NodeId) {
@@ -213,7 +212,7 @@ async fn a_command_waits_out_the_lease_of_a_node_that_is_cut_off() {
 
 #[tokio::test(start_paused = true)]
 async fn the_cache_is_never_older_than_the_local_replica() {
-    let rig = Rig::new(LEVEL_READ_LEASES).await;
+    let rig = Rig::new(Feature::ReadLeases.level()).await;
     rig.assert_resolves("bob", None).await;
     // The node's replica applies the command, but the node is not sent the new revision.
     rig.cluster.hub.cut_link(LEADER, WITH_REPLICA);
@@ -228,7 +227,7 @@ async fn the_cache_is_never_older_than_the_local_replica() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_waits_out_the_leases_of_the_old_one() {
-    let rig = Rig::new(LEVEL_READ_LEASES).await;
+    let rig = Rig::new(Feature::ReadLeases.level()).await;
     rig.assert_resolves("bob", None).await;
     rig.cluster.freeze_replicas(WITH_REPLICA);
     rig.cluster.hand_over(ShardId::META);
@@ -238,7 +237,7 @@ async fn a_new_leader_waits_out_the_leases_of_the_old_one() {
 
 #[tokio::test(start_paused = true)]
 async fn below_their_feature_level_there_are_no_leases() {
-    let rig = Rig::new(LEVEL_READ_LEASES - 1).await;
+    let rig = Rig::new(Feature::ReadLeases.level() - 1).await;
     let before = rig.cluster.meta_barriers();
     rig.assert_resolves("alice", Some("alice")).await;
     assert_eq!(rig.cluster.meta_barriers(), before + 2);
@@ -249,7 +248,7 @@ async fn below_their_feature_level_there_are_no_leases() {
 
 #[tokio::test(start_paused = true)]
 async fn a_damaged_replica_does_not_stall_the_queue_runner() {
-    let rig = Rig::new(LEVEL_READ_LEASES).await;
+    let rig = Rig::new(Feature::ReadLeases.level()).await;
     let client = rig.cluster.client(WITH_REPLICA, true);
     rig.cluster.damage_replicas(WITH_REPLICA);
     let next = mailrook_store_api::MailQueue::next_claim_time(&client, SHARDS[0]);
@@ -258,7 +257,7 @@ async fn a_damaged_replica_does_not_stall_the_queue_runner() {
 
 #[tokio::test(start_paused = true)]
 async fn damage_that_no_replica_repairs_is_not_reported_as_an_outage() {
-    let rig = Rig::new(LEVEL_READ_LEASES).await;
+    let rig = Rig::new(Feature::ReadLeases.level()).await;
     // The first leader of that shard.
     rig.cluster.damage_replicas(NodeId(2));
     let read = mailrook_store_client::ShardClient::log_time(&rig.admin, SHARDS[0]).await;

@@ -3,9 +3,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use mailrook_mailbox::{LEVEL_SHORT_READS, MailboxRef};
+use mailrook_mailbox::MailboxRef;
 use mailrook_store_api::{AppendRequest, Mailstore, PreparedMessage};
-use mailrook_types::{Flags, MailboxName, Timestamp};
+use mailrook_types::{Feature, Flags, MailboxName, Timestamp};
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader, DuplexStream},
     time::Instant,
@@ -215,14 +215,8 @@ async fn a_body_that_the_local_replica_lacks_comes_from_the_leader() {
 async fn a_follower_reads_details_itself_and_the_leader_decides_what_exists() {
     let texts: Vec<String> = (1..=100).map(small).collect();
     let front = distant_front(true, &texts).await;
-    crate::client::rig::raise_level(&front.store, LEVEL_SHORT_READS).await;
-    assert!(
-        front
-            .store
-            .has_feature_level(LEVEL_SHORT_READS)
-            .await
-            .unwrap()
-    );
+    crate::client::rig::raise_level(&front.store, Feature::ShortReads.level()).await;
+    assert!(front.store.has_feature(Feature::ShortReads).await.unwrap());
     let (mut imap, mut other) = (Client::imap(&front).await, Client::imap(&front).await);
     let mut subjects = async || {
         imap.command("NOOP").await;
@@ -260,7 +254,11 @@ async fn session_at_level(level: u32) -> (FrontEnd, Client) {
     let texts: Vec<String> = (0..20).map(small).collect();
     let front = distant_front(true, &texts).await;
     crate::client::rig::raise_level(&front.store, level).await;
-    assert!(front.store.has_feature_level(level).await.unwrap());
+    let is_covered = front.store.has_feature(Feature::CoveredQueries).await;
+    assert_eq!(
+        is_covered.unwrap(),
+        level >= Feature::CoveredQueries.level()
+    );
     let imap = Client::imap(&front).await;
     // An account's first use starts its email indexing, whose barriers are not the session's.
     tokio::time::sleep(ROUND_TRIP * 100).await;
@@ -279,7 +277,7 @@ async fn barriers(front: &FrontEnd, imap: &mut Client, command: &str, count: usi
 #[tokio::test(start_paused = true)]
 async fn barrier_or_commit_covers_the_commands_that_arrived_before_it() {
     for is_leader in [true, false] {
-        let (front, mut imap) = session_at_level(14).await;
+        let (front, mut imap) = session_at_level(Feature::CoveredQueries.level()).await;
         if is_leader {
             front.cluster.lead_shards(FRONT);
         }

@@ -7,9 +7,9 @@
 //! automatically (`unrecorded_moves.rs` in `mailrook-store-client`).
 
 use mailrook_mailbox::{AccountMoveProgress, AccountMoveStage, account_move_step};
-use mailrook_meta::{LEVEL_UNRECORDED_MOVES, meta_query};
+use mailrook_meta::meta_query;
 use mailrook_store_api::DirectoryCalls;
-use mailrook_types::ShardId;
+use mailrook_types::{Feature, FeatureDisabled, ShardId};
 
 use super::{ActiveMove, MoveInterruption};
 use crate::cluster_state;
@@ -44,9 +44,9 @@ impl ActiveMove<'_> {
     ) -> Result<bool, MoveInterruption> {
         if !self.supports_unrecorded_moves().await? {
             return Err(MoveInterruption::Abandon(format!(
-                "shard {} has an unfinished move that the directory has no record of; resolving \
-                 it requires feature level {LEVEL_UNRECORDED_MOVES}",
-                self.account_move.from
+                "shard {} has an unfinished move that the directory has no record of; {}",
+                self.account_move.from,
+                FeatureDisabled(Feature::UnrecordedMoves)
             )));
         }
         match is_served(stage) {
@@ -148,7 +148,7 @@ impl ActiveMove<'_> {
     /// not support them, so a shard's replicas would diverge.
     async fn supports_unrecorded_moves(&self) -> Result<bool, MoveInterruption> {
         let settings = cluster_state::cluster_settings(&*self.mover.directory).await?;
-        Ok(settings.feature_level >= LEVEL_UNRECORDED_MOVES)
+        Ok(settings.feature_level >= Feature::UnrecordedMoves.level())
     }
 
     async fn other_shards(&self) -> Result<Vec<ShardId>, MoveInterruption> {

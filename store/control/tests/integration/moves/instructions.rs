@@ -16,12 +16,12 @@ use mailrook_mailbox::{
     AccountMoveStage, AccountMoveStep, ShardAnswer, ShardCommand, ShardQuery, ShardReply,
 };
 use mailrook_meta::{
-    AccountMove, AccountMoveState, FeatureLevels, LEVEL_UNRECORDED_MOVES, MetaAnswer, MetaCommand,
-    MetaQuery, MetaReply, NodeDescription,
+    AccountMove, AccountMoveState, FeatureLevels, MetaAnswer, MetaCommand, MetaQuery, MetaReply,
+    NodeDescription,
 };
 use mailrook_store_api::{AccountDirectory, Mailstore, StoreError, StoreFuture};
 use mailrook_store_client::{ShardClient, StoreClient};
-use mailrook_types::{AccountId, ShardId, Timestamp};
+use mailrook_types::{AccountId, Feature, ShardId, Timestamp};
 use tokio::{
     sync::Notify,
     task::{JoinHandle, JoinSet},
@@ -224,7 +224,7 @@ impl Scene {
 
     /// Announces the first node and raises the feature level, as its controller does.
     async fn raise_level(&self) {
-        let (lowest, to) = (1, LEVEL_UNRECORDED_MOVES);
+        let (lowest, to) = (1, Feature::UnrecordedMoves.level());
         let node = NodeDescription {
             id: self.cluster.ids()[0],
             name: "mail1".to_owned(),

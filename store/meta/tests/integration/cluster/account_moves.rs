@@ -2,10 +2,9 @@
 
 use mailrook_meta::{
     AccountCopyProgress, AccountMove, AccountMoveState, AccountRecord, FINISHED_MOVES_KEPT,
-    LEVEL_ACCOUNT_MOVES, LEVEL_UNRECORDED_MOVES, MetaAnswer, MetaCommand, MetaQuery, MetaReply,
-    NewAccount,
+    MetaAnswer, MetaCommand, MetaQuery, MetaReply, NewAccount,
 };
-use mailrook_types::{AccountId, Address, Domain, ShardId};
+use mailrook_types::{AccountId, Address, Domain, Feature, ShardId};
 
 use crate::cluster::rig::Group;
 
@@ -271,7 +270,7 @@ fn a_recovered_directory_marks_its_moves_as_doubtful() {
     let id = ask_for(&mut group, &[account.id], 2)[0].id;
     moved(&mut group, take(id, 0));
     group.done(MetaCommand::RaiseFeatureLevel {
-        to: LEVEL_ACCOUNT_MOVES,
+        to: Feature::AccountMoves.level(),
     });
     group.done(MetaCommand::SkipIds { by: 1_000 });
     assert!(pending(&group)[0].doubtful);
@@ -341,7 +340,7 @@ fn pending_moves_do_not_keep_finished_ones() {
     assert_eq!(remembered(&group), [&stuck[..], &over].concat());
     // As after as many later moves as are kept.
     group.done(MetaCommand::RaiseFeatureLevel {
-        to: LEVEL_UNRECORDED_MOVES,
+        to: Feature::UnrecordedMoves.level(),
     });
     group.done(MetaCommand::SkipIds {
         by: FINISHED_MOVES_KEPT,

@@ -3,17 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mailrook_meta::{
-    FeatureLevels, LEVEL_STORELESS_NODES, MetaCommand, MetaReply, NodeDescription, NodeRecord,
-    NodeState, StorelessNodeRoles,
+    FeatureLevels, MetaCommand, MetaReply, NodeDescription, NodeRecord, NodeState,
+    StorelessNodeRoles,
 };
-use mailrook_types::NodeId;
+use mailrook_types::{Feature, NodeId};
 use proptest::prelude::*;
 
 use crate::cluster::rig::{Group, drain, hash, join, node, place, set_shards, token};
 
 /// Mostly the level of nodes without a store.
 fn level() -> impl Strategy<Value = u32> {
-    prop_oneof![1 => 1u32..4, 3 => Just(LEVEL_STORELESS_NODES)]
+    prop_oneof![1 => 1u32..4, 3 => Just(Feature::StorelessNodes.level())]
 }
 
 fn any_node() -> impl Strategy<Value = NodeDescription> {

@@ -2,10 +2,9 @@
 
 use mailrook_kv::KvStore;
 use mailrook_meta::{
-    LEVEL_READ_LEASES, LEVEL_REVOCATIONS, MetaAnswer, MetaCommand, MetaQuery, REVOCATIONS_KEPT,
-    Revocations, directory_revision,
+    MetaAnswer, MetaCommand, MetaQuery, REVOCATIONS_KEPT, Revocations, directory_revision,
 };
-use mailrook_types::AccountId;
+use mailrook_types::{AccountId, Feature};
 
 use crate::cluster::{
     rig::Group,
@@ -23,14 +22,14 @@ fn read(group: &Group, after: u64) -> Revocations {
 
 #[test]
 fn log_is_not_written_below_its_feature_level() {
-    let mut group = directory(LEVEL_REVOCATIONS - 1);
+    let mut group = directory(Feature::Revocations.level() - 1);
     group.done(put("main", &[]));
     assert_eq!(read(&group, 0).last, 0);
 }
 
 #[test]
 fn reader_learns_of_entries_that_it_cannot_get() {
-    let mut group = directory(LEVEL_REVOCATIONS);
+    let mut group = directory(Feature::Revocations.level());
     assert_eq!(read(&group, 0).accounts, Some(Vec::new()));
     for _ in 0..=REVOCATIONS_KEPT {
         group.done(MetaCommand::RecheckSessions(ACCOUNT));
@@ -50,7 +49,10 @@ fn reader_learns_of_entries_that_it_cannot_get() {
 
 #[test]
 fn a_recovery_skips_revisions_from_the_level_of_leases_on() {
-    for (level, step) in [(LEVEL_READ_LEASES - 1, 1), (LEVEL_READ_LEASES, 11)] {
+    for (level, step) in [
+        (Feature::ReadLeases.level() - 1, 1),
+        (Feature::ReadLeases.level(), 11),
+    ] {
         let mut group = directory(level);
         let before = directory_revision(&group.store.snapshot()).unwrap();
         group.done(MetaCommand::SkipIds { by: 10 });

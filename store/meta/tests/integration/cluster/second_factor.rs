@@ -1,10 +1,10 @@
 //! Second factors, and the scopes that passwords have while there is one.
 
 use mailrook_meta::{
-    Credential, CredentialScope, LEVEL_APP_PASSWORDS, MetaAnswer, MetaCommand, MetaQuery,
-    MetaReply, NewAccount, RECOVERY_CODES_MAX, SecondFactor, TotpKey,
+    Credential, CredentialScope, MetaAnswer, MetaCommand, MetaQuery, MetaReply, NewAccount,
+    RECOVERY_CODES_MAX, SecondFactor, TotpKey,
 };
-use mailrook_types::{AccountId, Address, Domain, Timestamp};
+use mailrook_types::{AccountId, Address, Domain, Feature, Timestamp};
 
 use crate::cluster::rig::{Group, set_shards};
 
@@ -81,7 +81,7 @@ fn factor(group: &Group) -> Option<SecondFactor> {
 #[test]
 fn passwords_for_everything_open_the_browser_alone() {
     use CredentialScope::{Browser, Imap, Smtp};
-    let mut group = directory(LEVEL_APP_PASSWORDS);
+    let mut group = directory(Feature::AppPasswords.level());
     group.done(put("phone", &[Imap, Smtp]));
     let on = passwords(group.done(set_factor(Some(vec![[1; 32]]))));
     let phone = ("phone".to_owned(), vec![Imap, Smtp], 2);
@@ -96,7 +96,7 @@ fn passwords_for_everything_open_the_browser_alone() {
 
 #[test]
 fn recovery_code_is_used_once() {
-    let mut group = directory(LEVEL_APP_PASSWORDS);
+    let mut group = directory(Feature::AppPasswords.level());
     let code = |n| MetaCommand::UseRecoveryCode {
         account: AccountId(1),
         code_hash: [n; 32],
@@ -116,7 +116,7 @@ fn recovery_code_is_used_once() {
 /// Programs below the level apply the same commands to the same state.
 #[test]
 fn nothing_changes_below_the_level() {
-    let mut group = directory(LEVEL_APP_PASSWORDS - 1);
+    let mut group = directory(Feature::AppPasswords.level() - 1);
     let four = [CredentialScope::Imap; 4];
     let refusal = "limit reached: a password has at most three scopes";
     assert_eq!(group.refused(put("x", &four)), refusal);
@@ -128,7 +128,7 @@ fn nothing_changes_below_the_level() {
     group.done(set_enabled(true));
 
     group.done(MetaCommand::RaiseFeatureLevel {
-        to: LEVEL_APP_PASSWORDS,
+        to: Feature::AppPasswords.level(),
     });
     group.done(put("x", &four));
     let six = [CredentialScope::Imap; 6];

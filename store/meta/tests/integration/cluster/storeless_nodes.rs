@@ -1,10 +1,9 @@
 //! Nodes without a store: they join, change and leave, and no group is ever assigned to one.
 
 use mailrook_meta::{
-    FeatureLevels, LEVEL_STORELESS_NODES, MetaCommand, MetaReply, NodeDescription, NodeState,
-    StorelessNodeRoles,
+    FeatureLevels, MetaCommand, MetaReply, NodeDescription, NodeState, StorelessNodeRoles,
 };
-use mailrook_types::NodeId;
+use mailrook_types::{Feature, NodeId};
 
 use crate::cluster::rig::{Group, drain, hash, node, place, token};
 
@@ -18,7 +17,7 @@ fn newer(id: u64) -> NodeDescription {
     NodeDescription {
         levels: FeatureLevels {
             lowest: 1,
-            highest: LEVEL_STORELESS_NODES,
+            highest: Feature::StorelessNodes.level(),
         },
         ..node(id)
     }
@@ -42,7 +41,7 @@ fn group() -> Group {
     group.done(MetaCommand::AnnounceNode(newer(1)));
     group.join(newer(2));
     group.done(MetaCommand::RaiseFeatureLevel {
-        to: LEVEL_STORELESS_NODES,
+        to: Feature::StorelessNodes.level(),
     });
     group.done(place(1, 0, &[1]));
     group

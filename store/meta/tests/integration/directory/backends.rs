@@ -3,9 +3,9 @@
 use mailrook_meta::{
     AccountHome, AccountRecord, Backend, BackendCredentials, BackendDelivery, BackendEndpoint,
     BackendRecord, BackendSecret, BackendTls, ClientAddressForwarding, DeliveryProtocol,
-    DomainRecord, ExternalHome, ExternalRecipient, LEVEL_BACKENDS, MasterLoginStyle,
+    DomainRecord, ExternalHome, ExternalRecipient, MasterLoginStyle,
 };
-use mailrook_types::Timestamp;
+use mailrook_types::{Feature, Timestamp};
 
 use super::*;
 
@@ -57,7 +57,9 @@ fn assign_domain(backend: Option<&str>) -> MetaCommand {
 
 fn with_backend() -> Directory {
     let mut directory = Directory::new();
-    directory.done(MetaCommand::RaiseFeatureLevel { to: LEVEL_BACKENDS });
+    directory.done(MetaCommand::RaiseFeatureLevel {
+        to: Feature::Backends.level(),
+    });
     directory.done(put(backend(), 0));
     directory
 }
@@ -395,7 +397,9 @@ fn back_end_commands_keep_their_format() {
 #[test]
 fn login_format_without_a_domain_serves_only_one_domain() {
     let mut directory = Directory::new();
-    directory.done(MetaCommand::RaiseFeatureLevel { to: LEVEL_BACKENDS });
+    directory.done(MetaCommand::RaiseFeatureLevel {
+        to: Feature::Backends.level(),
+    });
     directory.done(MetaCommand::AddDomain(domain("second.test")));
     let short = Backend {
         login_format: "%n".to_owned(),

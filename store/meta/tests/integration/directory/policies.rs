@@ -2,9 +2,10 @@
 
 use mailrook_kv::KeySpace;
 use mailrook_meta::{
-    LEVEL_POLICIES, LEVEL_POLICY_LOG, LIST_MAX, POLICY_LOG_ENTRIES, PolicyChange, PolicyKey,
-    PolicyKind, PolicyRecord, PolicySelection, PolicySubject,
+    LIST_MAX, POLICY_LOG_ENTRIES, PolicyChange, PolicyKey, PolicyKind, PolicyRecord,
+    PolicySelection, PolicySubject,
 };
+use mailrook_types::Feature;
 
 use super::*;
 
@@ -198,13 +199,15 @@ fn log_lists_all_changes_since_a_version_or_none() {
     let mut directory = Directory::new();
     let ann = PolicySubject::Account(directory.account("ann@example.test"));
     let put = |name: &str| change(&key(&PolicySubject::Site, None, name), None, Some("1"));
-    directory.done(MetaCommand::RaiseFeatureLevel { to: LEVEL_POLICIES });
+    directory.done(MetaCommand::RaiseFeatureLevel {
+        to: Feature::Policies.level(),
+    });
     directory.change_policies(vec![put("a")]);
     let unlogged = directory.policy_version();
     directory.change_policies(vec![put("b")]);
     let first = directory.policy_version();
     directory.done(MetaCommand::RaiseFeatureLevel {
-        to: LEVEL_POLICY_LOG,
+        to: Feature::PolicyLog.level(),
     });
     directory.change_policies(vec![
         put("c"),

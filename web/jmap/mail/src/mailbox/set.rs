@@ -15,9 +15,9 @@ use mailrook_jmap::{
 use mailrook_store_api::{
     MailstoreCalls, OperationTracker,
     guest_access::{RESERVED_NAME_TEXT, is_reserved_name, owner_prefix},
-    shard::{AccountOperationCall, LEVEL_SPECIAL_USE, account_operation},
+    shard::{AccountOperationCall, account_operation},
 };
-use mailrook_types::{AccountId, MailboxId, MailboxName, Rights, SpecialUse};
+use mailrook_types::{AccountId, Feature, MailboxId, MailboxName, Rights, SpecialUse};
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -255,10 +255,9 @@ impl MailboxSetter<'_> {
         };
         // Check before the rename, so that a refused patch changes nothing.
         if special_use != node.info.special_use {
-            let may_change = self.methods.store.has_feature_level(LEVEL_SPECIAL_USE);
-            if !may_change.await.map_err(store_error)? {
-                let text = "roles cannot be changed until all nodes are upgraded";
-                return Ok(Err(SetError::invalid_properties(["role"], text)));
+            let required = self.methods.store.require(Feature::SpecialUse);
+            if let Err(disabled) = required.await.map_err(store_error)? {
+                return Ok(Err(SetError::invalid_properties(["role"], disabled)));
             }
         }
         if name != node.info.name {

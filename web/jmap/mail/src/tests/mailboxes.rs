@@ -1,6 +1,6 @@
 //! Mailboxes with their names, roles and counts, and threads.
 
-use mailrook_types::SystemFlags;
+use mailrook_types::{Feature, SystemFlags};
 use serde_json::{Value, json};
 
 use super::rig::{Rig, strings};
@@ -449,7 +449,7 @@ async fn set_makes_as_many_queries_for_fifty_mailboxes_as_for_one() {
 #[tokio::test]
 async fn patch_with_a_role_changes_nothing_before_level_13() {
     let rig = Rig::new().await;
-    rig.store.set_level(12);
+    rig.store.set_level(Feature::SpecialUse.level() - 1);
     let sent = rig.mailbox("Sent").await;
     let update = json!({"update": {&sent: {"name": "Old", "role": null}}});
     let response = rig.call("Mailbox/set", update).await.unwrap();

@@ -2,10 +2,8 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use mailrook_store_api::{
-    display_name::DisplayName,
-    meta::{LEVEL_ACCESS, PolicySubject},
-};
+use mailrook_store_api::{display_name::DisplayName, meta::PolicySubject};
+use mailrook_types::Feature;
 use serde_json::{Value, json};
 
 use super::rig::{Rig, id_of};
@@ -61,9 +59,9 @@ async fn name_is_refused_if_invalid_foreign_synced_or_below_the_feature_level() 
     }
     assert_eq!(refusal(&bob, json!("B")).await, "forbidden");
     let level_max = &rig.directory.level_max;
-    level_max.store(LEVEL_ACCESS - 1, Ordering::SeqCst);
+    level_max.store(Feature::DisplayNames.level() - 1, Ordering::SeqCst);
     assert_eq!(refusal(&own, json!("A")).await, "forbidden");
-    level_max.store(LEVEL_ACCESS, Ordering::SeqCst);
+    level_max.store(Feature::DisplayNames.level(), Ordering::SeqCst);
     let alice = PolicySubject::Account(rig.alice.id);
     rig.link(alice, "Alice Berg", false).await;
     assert_eq!(refusal(&own, json!("A")).await, "forbidden");

@@ -15,9 +15,9 @@ use mailrook_jmap::{
     Arguments, CallContext, Id, IdReference, MethodError, MethodErrorType, RefusalReason,
 };
 use mailrook_jmap_mail::store_error;
-use mailrook_sieve_store::{LEVEL_SIEVE, SieveError};
+use mailrook_sieve_store::SieveError;
 use mailrook_store_api::{StoreError, shard::CommandRefusal};
-use mailrook_types::{MailboxId, Uid, UidSet};
+use mailrook_types::{Feature, MailboxId, Uid, UidSet};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -109,7 +109,7 @@ pub(crate) async fn apply(
     let account = own_account(context, &account_id)?;
     let services = &methods.services;
     let store = &*services.mailstore;
-    if !(store.has_feature_level(LEVEL_SIEVE).await).map_err(store_error)? {
+    if !(store.has_feature(Feature::Sieve).await).map_err(store_error)? {
         return Err(method_error(SieveError::NotSupportedYet));
     }
 

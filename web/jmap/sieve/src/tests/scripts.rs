@@ -1,6 +1,7 @@
 //! `SieveScript` (RFC 9661).
 
-use mailrook_sieve_store::{LEVEL_SIEVE, SieveConfig};
+use mailrook_sieve_store::SieveConfig;
+use mailrook_types::Feature;
 use serde_json::{Value, json};
 
 use super::rig::Rig;
@@ -304,7 +305,7 @@ async fn changes_are_refused_below_the_feature_level_and_deferred_without_the_st
     rig.cluster.set_reachable(false);
     assert_eq!(rig.set(set.clone()).await["type"], "serverUnavailable");
     rig.cluster.set_reachable(true);
-    rig.cluster.set_level(LEVEL_SIEVE - 1);
+    rig.cluster.set_level(Feature::Sieve.level() - 1);
     let error = rig.set(set).await["notCreated"]["new"].take();
     assert_eq!(error["type"], "forbidden");
     assert!(

@@ -6,6 +6,7 @@ use mailrook_store_api::{
     meta::{PolicyKind, PolicySubject},
     policies,
 };
+use mailrook_types::Feature;
 
 use super::*;
 
@@ -85,7 +86,7 @@ async fn identity_with_a_signature_still_follows_the_display_name() {
 async fn identity_is_stored_with_its_name_below_level_14() {
     let rig = Rig::new().await;
     set_name(&rig, "Uma Berg").await;
-    rig.cluster.set_level(13);
+    rig.cluster.set_level(Feature::DisplayNames.level() - 1);
     let own = rig.get("Identity/get").await[0]["id"].clone();
     let set = json!({"update": {own.as_str().unwrap(): {"textSignature": "Bye"}}});
     rig.call("Identity/set", set).await;

@@ -6,7 +6,7 @@ use mailrook_store_api::{
     meta::{PolicyKind, PolicySubject},
     policies,
 };
-use mailrook_types::Rights;
+use mailrook_types::{Feature, Rights};
 
 use super::*;
 
@@ -107,7 +107,7 @@ async fn identity_stays_personal_for_enabled_accounts_readers_and_old_clusters()
         rig.cluster.set_level(level);
         update(&rig, json!({"name": "Uma", "textSignature": "Mine"})).await;
 
-        rig.cluster.set_level(14);
+        rig.cluster.set_level(Feature::TeamIdentities.level());
         disable_team_account(&rig).await;
         join(&rig, team, "Info", Rights::ALL).await;
         assert_eq!(name_and_signature(&rig).await, ["Uma", "Mine"]);

@@ -4,7 +4,7 @@ use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use mailrook_auth::BrowserLogin;
 use mailrook_store_api::table_ids::PUSH;
 use mailrook_test_dns::FakeResolver;
-use mailrook_types::SystemFlags;
+use mailrook_types::{Feature, SystemFlags};
 use parking_lot::Mutex;
 use ring::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
 use tokio::time::{Instant, sleep};
@@ -292,7 +292,7 @@ async fn invalid_and_excessive_subscriptions_are_refused() {
     assert_eq!(rig.create(json!({})).await["type"], "rateLimit");
     assert_eq!(rig.pushed().await.len(), 40);
 
-    rig.site.cluster.set_level(12);
+    rig.site.cluster.set_level(Feature::WebPush.level() - 1);
     assert_eq!(rig.call("set", json!({})).await["type"], "forbidden");
 }
 

@@ -38,8 +38,9 @@ use std::{
 
 use mailrook_jmap::CORE_CAPABILITY;
 use mailrook_net::ShutdownSignal;
-use mailrook_store_api::{Mailstore, SharedTables, StoreError, meta::LEVEL_REVOCATIONS};
+use mailrook_store_api::{Mailstore, SharedTables, StoreError};
 use mailrook_supervisor::supervise;
+use mailrook_types::Feature;
 use serde_json::{Value, json};
 use tokio::{
     sync::{OnceCell, Semaphore},
@@ -168,12 +169,9 @@ impl WebPush {
         }
     }
 
-    /// True if all nodes support subscriptions, which were introduced at the same feature level as
-    /// the revocation log.
+    /// True if all nodes support subscriptions.
     async fn is_enabled(&self) -> Result<bool, StoreError> {
-        self.mailstore
-            .has_known_feature_level(LEVEL_REVOCATIONS)
-            .await
+        self.mailstore.has_known_feature(Feature::WebPush).await
     }
 
     async fn key(&self) -> Result<&VapidKey, StoreError> {
