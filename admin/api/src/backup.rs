@@ -140,4 +140,7 @@ pub struct BackupStatus {
     /// recent findings of `backup verify`.
     #[serde(default)]
     pub probed: bool,
+    /// True if backups have stopped because the server's data was rolled back.
+    #[serde(default)]
+    pub diverged: bool,
 }

@@ -55,6 +55,11 @@ pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
     if let Some(cluster) = &status.cluster {
         notes.subsystem(Subsystem::Replica, |notes| judge_cluster(notes, cluster));
     }
+    if let Some(upgrade) = &status.upgrade {
+        notes.subsystem(Subsystem::Server, |notes| {
+            super::upgrade::judge(notes, upgrade)
+        });
+    }
     if let Some(scrub) = &status.scrub {
         notes.subsystem(Subsystem::Disk, |notes| super::scrub::judge(notes, scrub));
     }
@@ -194,6 +199,19 @@ fn judge_order(notes: &mut FindingsBuilder, failed: &FailedOrderInfo) {
 }
 
 fn judge_backup(notes: &mut FindingsBuilder, backup: &BackupStatus) {
+    if backup.diverged {
+        notes.add(
+            Severity::Warning,
+            format!(
+                "New mail is not backed up: {} holds changes that the server lost when its data \
+                 was rolled back.",
+                backup.to
+            ),
+            "Set backup.to to a new directory or prefix on every node, and run `mailrook reload`. \
+             Keep the old repository: `mailrook restore domain --from` gets the lost mail from it.",
+        );
+        return;
+    }
     let advice = "Run `mailrook backup create` to start a backup now and see any error.";
     let because = match backup.troubles.first() {
         Some(trouble) => format!(": {trouble}"),
@@ -326,16 +344,6 @@ fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
             },
         );
     }
-    if let Some(possible) = cluster.feature_level_possible {
-        notes.add(
-            Severity::Advice,
-            format!(
-                "All nodes support feature level {possible}, but the cluster is at {}.",
-                cluster.feature_level
-            ),
-            "The level will be raised automatically within minutes; `mailrook cluster upgrade` raises it now.",
-        );
-    }
 }
 
 /// Reports the under-replicated shards, with one finding per remedy.
@@ -401,6 +409,18 @@ mod tests {
         (status.ready, status.not_ready_because) =
             (false, vec!["shard 3 has no leader".to_owned()]);
         assert_eq!(found(&status), [Severity::Broken, Severity::Broken]);
+    }
+
+    #[test]
+    fn diverged_backup_is_one_problem_that_asks_for_a_new_repository() {
+        let backup =
+            json!({"to": "/b", "every_seconds": 60, "diverged": true, "troubles": ["a", "b"]});
+        let mut status = status();
+        status.backup = Some(serde_json::from_value(backup).unwrap());
+        let mut found = problems(&status);
+        found.retain(|finding| finding.subsystem == Some(Subsystem::Backup));
+        assert_eq!(found.len(), 1, "{found:?}");
+        assert!(found[0].advice.as_ref().unwrap().contains("backup.to"));
     }
 
     #[test]
@@ -480,7 +500,7 @@ mod tests {
     #[test]
     fn the_cluster_is_judged_node_by_node() {
         let mut cluster: ClusterStatus = serde_json::from_value(json!({
-            "copies": 3, "heal_after_ms": 1, "feature_level": 7, "feature_level_possible": 8, "groups": [], "healing": [], "losing": [],
+            "copies": 3, "heal_after_ms": 1, "feature_level": 7, "groups": [], "healing": [], "losing": [],
             "under_replicated": ["shard 1 has 2 of 3 replicas: n3 is away"],
             "nodes": [
                 {"id": 1, "name": "n1", "address": "", "zone": "", "state": "active", "reachable": true, "disk_full": false,
@@ -496,7 +516,7 @@ mod tests {
         status.cluster = Some(cluster.clone());
         let found = judge(&status);
         let texts: Vec<&str> = found.iter().map(|finding| finding.found.as_str()).collect();
-        assert_eq!(texts.len(), 5, "{texts:?}");
+        assert_eq!(texts.len(), 4, "{texts:?}");
         assert_eq!(
             texts[0],
             "The clock of the node n1 is 9 s behind the other nodes."
@@ -511,11 +531,7 @@ mod tests {
         let few = json!({"shards": [1], "have": 2, "want": 3, "why": "n3 is away", "advice": "Start n3."});
         status.cluster.as_mut().unwrap().few_copies = vec![serde_json::from_value(few).unwrap()];
         assert_eq!(judge(&status)[2].advice.as_deref(), Some("Start n3."));
-        (
-            cluster.nodes,
-            cluster.under_replicated,
-            cluster.feature_level_possible,
-        ) = (Vec::new(), Vec::new(), None);
+        (cluster.nodes, cluster.under_replicated) = (Vec::new(), Vec::new());
         status.cluster = Some(cluster);
         assert_eq!(judge(&status).len(), 1);
     }

@@ -56,6 +56,12 @@ impl BackupCatalog {
         Ok(timelines.ends())
     }
 
+    /// Fails with [`BackupError::Diverged`] if a server has found that it no longer continues the
+    /// history in this repository.
+    pub fn check_not_diverged(&self) -> Result<(), BackupError> {
+        self.repository.check_not_diverged()
+    }
+
     /// Records a successful verification in the repository, so that the server that writes the
     /// backups can show it in its status.
     pub fn record_verification(&self, time_ms: i64) -> Result<(), BackupError> {

@@ -30,6 +30,16 @@ pub enum BackupError {
         /// Cause and suggested remedy.
         reason: String,
     },
+    /// The repository holds a history that the cluster has abandoned.
+    #[error(
+        "{target} holds changes that the server lost when its data was rolled back, so new mail \
+         is not backed up there. Keep it, because it can restore the lost mail. Set backup.to to a \
+         new directory or prefix on every node and run `mailrook reload`, or pass a new one to --to"
+    )]
+    Diverged {
+        /// Repository location.
+        target: String,
+    },
     /// The repository was created by a newer version.
     #[error(
         "{target} contains backups in format {found}, but this version only reads formats up to \

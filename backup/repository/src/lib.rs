@@ -21,6 +21,7 @@ mod catalog;
 mod damage;
 #[cfg(test)]
 mod damage_tests;
+mod divergence;
 mod error;
 mod format;
 mod group_writer;
@@ -63,6 +64,7 @@ mod writer;
 pub use age::{Identity, KeyError, Recipient};
 pub use archive::ArchivedEntry;
 pub use catalog::BackupCatalog;
+pub use divergence::Generation;
 pub use error::BackupError;
 pub use group_writer::GroupWriter;
 pub use health::BackupHealth;

@@ -112,6 +112,7 @@ impl BackupWriter {
                     .to_owned(),
             });
         }
+        repository.check_not_diverged()?;
         let names = secrets.object_names(recipients);
         repository.format.add_keys(recipients, &names);
         let text = repository.format.to_text(secrets);
@@ -234,6 +235,11 @@ impl BackupWriter {
         if let Some(last) = self.archived_to(group)? {
             return Ok(Some(last));
         }
+        self.snapshot_position(group)
+    }
+
+    /// Position of a group in the newest snapshot.
+    pub fn snapshot_position(&self, group: u32) -> Result<Option<GroupPosition>, BackupError> {
         let groups = self.snapshots()?.pop().map(|newest| newest.groups);
         let found = groups.into_iter().flatten().find(|of| of.group == group);
         Ok(found.map(|found| found.position))

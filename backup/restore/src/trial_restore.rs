@@ -26,7 +26,7 @@ pub(super) struct Compared {
 }
 
 /// Restores up to `count` random accounts into memory. `staleness` is the error to report if the
-/// backup is too old.
+/// backup is too old, or no longer follows the server.
 pub fn run(
     source: &SourceArguments,
     count: usize,
@@ -44,7 +44,7 @@ pub fn run(
     source.warn_if_short(context);
     let progress = Progress::new(context);
     let mut compared = Compared::default();
-    compared.problems.extend(staleness);
+    compared.problems.extend(staleness.clone());
     // Check all logs, because the sample may contain no account from a shard whose log has a gap.
     let gap = source.check_recoverable().err();
     compared.problems.extend(gap.map(|gap| gap.to_string()));
@@ -88,9 +88,10 @@ pub fn run(
             ),
             false => compared.problems.join("\n"),
         });
-    match compared.problems.len() {
-        0 => Ok(()),
-        count => Err(CliError::Refused(format!(
+    match (compared.problems.len(), staleness) {
+        (0, _) => Ok(()),
+        (1, Some(staleness)) => Err(CliError::Refused(staleness)),
+        (count, _) => Err(CliError::Refused(format!(
             "this backup cannot restore all mail (problems: {count}). `mailrook backup verify` \
              finds damaged files, and marks them for repair by the next backup"
         ))),

@@ -8,7 +8,7 @@ use std::{
 
 use clap::Args;
 use mailrook_admin_cli::{CliError, Context, human_bytes};
-use mailrook_backup::{BackupCatalog, SnapshotSummary, Verified, VerifyDepth};
+use mailrook_backup::{BackupCatalog, BackupError, SnapshotSummary, Verified, VerifyDepth};
 use mailrook_config::TimeSpan;
 use mailrook_types::Timestamp;
 use serde_json::json;
@@ -49,7 +49,13 @@ pub fn run(arguments: &VerifyArguments, context: &Context) -> Result<(), CliErro
     let catalog = open(source.from.as_deref(), context)?;
     let snapshots = catalog.snapshots().map_err(refused)?;
     let newest = snapshots.last().map(|newest| Timestamp(newest.time_ms));
-    let staleness = staleness(newest, arguments.age_limit(context), Timestamp::now());
+    let divergence = match catalog.check_not_diverged() {
+        Ok(()) => None,
+        Err(error @ BackupError::Diverged { .. }) => Some(error.to_string()),
+        Err(error) => return Err(refused(error)),
+    };
+    let staleness = (divergence.clone())
+        .or_else(|| staleness(newest, arguments.age_limit(context), Timestamp::now()));
     if let Some(count) = arguments.restore {
         return trial_restore::run(source, count.get().into(), staleness, context);
     }
@@ -91,6 +97,10 @@ pub fn run(arguments: &VerifyArguments, context: &Context) -> Result<(), CliErro
         }
         lines.join("\n")
     });
+    // No further backup will repair a diverged repository.
+    if let Some(divergence) = divergence {
+        return Err(CliError::Refused(divergence));
+    }
     let count = match verified.problems.len() {
         0 => return staleness.map_or(Ok(()), |stale| Err(CliError::Refused(stale))),
         1 => "1 problem".to_owned(),

@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures::future::join_all;
-use mailrook_backup::RepositoryId;
+use mailrook_backup::{BackupError, RepositoryId};
 use mailrook_types::{NodeId, ShardId, Timestamp};
 use tokio::task::spawn_blocking;
 use tracing::warn;
@@ -17,6 +17,7 @@ use super::{
     error::TaskError,
     job::BackupJob,
     replicas::{BackedUpGroup, Replicas},
+    rollback_guard::RollbackGuard,
     snapshot::own_first,
     worker::{ArchivedLog, GapCause},
 };
@@ -27,6 +28,10 @@ const AT_ONCE: usize = 8;
 /// Interval at which the Raft log archive is recorded as up to date while there are no new entries.
 /// It is long because a versioned S3 bucket keeps every such record.
 const IDLE_RECORD_EVERY: Duration = Duration::from_secs(15 * 60);
+
+/// Minimum interval between generations. Each adds a log entry, so one per round would keep an idle
+/// archive busy.
+const GENERATION_EVERY: Duration = Duration::from_secs(60);
 
 /// Duration after which an archiving round counts as stalled. A request to a hung bucket takes
 /// minutes to fail.
@@ -53,6 +58,8 @@ pub struct ArchiveState {
     timelines: BTreeMap<ShardId, u64>,
     /// The archived indexes as last recorded in the repository, and the time of that record.
     recorded: Option<(BTreeMap<ShardId, u64>, Instant)>,
+    /// Time at which the generation was last raised.
+    generation_raised: Option<Instant>,
     /// Time up to which all groups are archived.
     pub until: Option<Timestamp>,
     /// Raft groups whose archived log has a gap, each with its description. The next snapshot
@@ -60,6 +67,8 @@ pub struct ArchiveState {
     pub gaps: BTreeMap<ShardId, String>,
     /// Reason why the last archiving round failed.
     pub problem: Option<String>,
+    /// True if that reason is a rollback of the cluster's data.
+    pub is_diverged: bool,
 }
 
 impl ArchiveState {
@@ -67,11 +76,17 @@ impl ArchiveState {
     pub async fn advance(&mut self, workers: &BackupWorkers, replicas: &Replicas, job: &BackupJob) {
         let begun = Timestamp::now();
         let round = async {
-            self.follow_repository(workers, job).await?;
-            self.archive_all(workers, replicas, job).await?;
+            let guard = RollbackGuard::open(workers, replicas, job).await?;
+            self.follow_repository(&guard).await?;
+            self.archive_all(workers, replicas, job, &guard).await?;
             self.record_end(workers, job, begun).await
         };
-        self.problem = match round.await {
+        let result = round.await;
+        self.is_diverged = matches!(
+            result,
+            Err(TaskError::Repository(BackupError::Diverged { .. }))
+        );
+        self.problem = match result {
             Ok(()) => {
                 self.until = Some(begun);
                 None
@@ -81,20 +96,21 @@ impl ArchiveState {
     }
 
     /// Resets the state if the target now holds a different repository, for example after a disk
-    /// swap.
-    async fn follow_repository(
-        &mut self,
-        workers: &BackupWorkers,
-        job: &BackupJob,
-    ) -> Result<(), TaskError> {
-        let (worker, job) = (Arc::clone(&workers.own), job.clone());
-        let found = spawn_blocking(move || worker.repository(&job));
-        let repository = Some(found.await??);
+    /// swap. Forgets the archived indexes if another coordinator has written since, which after
+    /// the revert of a running VM was this process itself.
+    async fn follow_repository(&mut self, guard: &RollbackGuard<'_>) -> Result<(), TaskError> {
+        let repository = Some(guard.repository());
         if self.repository != repository {
             *self = ArchiveState {
                 repository,
                 ..ArchiveState::default()
             };
+        }
+        if let Some((recorded, _)) = &self.recorded
+            && guard.has_other_end(recorded).await?
+        {
+            self.archived.clear();
+            self.recorded = None;
         }
         Ok(())
     }
@@ -127,6 +143,7 @@ impl ArchiveState {
         workers: &BackupWorkers,
         replicas: &Replicas,
         job: &BackupJob,
+        guard: &RollbackGuard<'_>,
     ) -> Result<(), TaskError> {
         // A leaderless group must not block archiving of the others.
         let mut failure = Ok(());
@@ -148,12 +165,28 @@ impl ArchiveState {
                 self.archived.remove(&group.shard);
             }
         }
+        // Check all groups before any is archived: a rollback may show in only one of them.
+        let mut behind = Vec::new();
+        for group in &groups {
+            match self.archived.get(&group.shard) {
+                Some(last) if *last >= group.committed_index => {}
+                Some(_) => behind.push(group),
+                None => match guard.check_log(group).await {
+                    Ok(()) => behind.push(group),
+                    Err(cause) if cause.is_rollback() => return Err(cause),
+                    Err(cause) => failure = failure.and(Err(cause)),
+                },
+            }
+        }
+        if behind.is_empty() {
+            return failure;
+        }
+        guard.check_generation(&groups).await?;
+        if (self.generation_raised).is_none_or(|at| at.elapsed() >= GENERATION_EVERY) {
+            guard.raise_generation(&groups).await;
+            self.generation_raised = Some(Instant::now());
+        }
         let archived = &self.archived;
-        let behind = groups.iter().filter(|group| {
-            let last = archived.get(&group.shard);
-            last.is_none_or(|last| *last < group.committed_index)
-        });
-        let behind: Vec<&BackedUpGroup> = behind.collect();
         let mut results = Vec::new();
         for some in behind.chunks(AT_ONCE) {
             let work = some.iter().map(|group| {

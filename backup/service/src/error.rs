@@ -78,6 +78,12 @@ pub enum TaskError {
     /// The state that was read belongs to an abandoned timeline.
     #[error("shard {0} was recovered during the backup")]
     Recovered(ShardId),
+    /// The repository at this location is on a later timeline than the cluster.
+    #[error(
+        "{0} continues from a quorum recovery that these nodes lack: stop them if they were \
+         replaced, or else set backup.to to a new directory or prefix"
+    )]
+    Superseded(String),
     /// The read was cancelled, or the coordinator stopped polling it.
     #[error("the read was cancelled")]
     Cancelled,
@@ -87,6 +93,16 @@ pub enum TaskError {
     /// A bug, or a thread that could not be started.
     #[error("{0}")]
     Internal(String),
+}
+
+impl TaskError {
+    /// True if the cluster's data is older than the repository's, so that retries cannot succeed.
+    pub fn is_rollback(&self) -> bool {
+        matches!(
+            self,
+            TaskError::Repository(BackupError::Diverged { .. }) | TaskError::Superseded(_)
+        )
+    }
 }
 
 impl From<KvError> for TaskError {

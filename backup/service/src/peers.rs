@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_admin_api::{BackupRun, BackupStatus};
-use mailrook_control::{PeerService, call_peer};
+use mailrook_control::{PeerCallError, PeerService, call_peer};
 use mailrook_transport::ClusterNetwork;
 use mailrook_types::{Call, NodeId, ShardId, calls};
 use serde::{Deserialize, Serialize};
@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     error::ServiceError,
     job::BackupJob,
+    log_comparison::{BackupEnd, Continuity},
     worker::{ArchivedLog, GroupProgress},
 };
 
@@ -41,6 +42,9 @@ pub enum BackupRequest {
         after: Option<u64>,
         until: u64,
     },
+    /// Compares a group's backup with its log. Only the group's leader answers.
+    #[serde(rename = "backup-compare")]
+    Compare { shard: u32, end: BackupEnd },
     /// Discards the state of a snapshot run.
     #[serde(rename = "backup-end")]
     End { run: String },
@@ -69,6 +73,7 @@ pub enum BackupRequest {
 pub enum BackupResponse {
     Group(GroupProgress),
     Log(ArchivedLog),
+    Compared(Continuity),
     Done,
     /// State of a snapshot run; `None` if the node does not know the run.
     Run(Option<Box<BackupRun>>),
@@ -93,6 +98,12 @@ calls! {
     ) -> ArchivedLog {
         BackupRequest::Log { job: Box::new(job.clone()), shard: shard.0, after, until };
         BackupResponse::Log(archived) => archived,
+    }
+
+    /// Compares a group's backup with its leader's log.
+    pub fn compare_log(shard: ShardId, end: BackupEnd) -> Continuity {
+        BackupRequest::Compare { shard: shard.0, end };
+        BackupResponse::Compared(continuity) => continuity,
     }
 
     /// Discards the state of a snapshot run.
@@ -138,9 +149,21 @@ pub async fn send<T>(
     node: NodeId,
     call: Call<BackupRequest, BackupResponse, T>,
 ) -> Result<T, ServiceError> {
+    let response = send_if_supported(network, node, call).await?;
+    Ok(response.ok_or(PeerCallError::UnsupportedRequest)?)
+}
+
+/// Like [`send`], but returns `None` if the node's release does not know the request.
+pub async fn send_if_supported<T>(
+    network: &Arc<dyn ClusterNetwork>,
+    node: NodeId,
+    call: Call<BackupRequest, BackupResponse, T>,
+) -> Result<Option<T>, ServiceError> {
     let timeout = call.request.timeout();
-    let response = call_peer(network, node, PeerService::Backup, &call.request, timeout);
-    Ok(call.decoder.decode(response.await?)?)
+    match call_peer(network, node, PeerService::Backup, &call.request, timeout).await {
+        Err(PeerCallError::UnsupportedRequest) => Ok(None),
+        response => Ok(Some(call.decoder.decode(response?)?)),
+    }
 }
 
 #[cfg(test)]

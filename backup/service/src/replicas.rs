@@ -19,6 +19,8 @@ pub struct BackedUpGroup {
     pub committed_index: u64,
     /// Timeline of the group's leader.
     pub timeline: u64,
+    /// Node that last reported itself as the leader.
+    pub leader: NodeId,
     /// Nodes with a running replica. Followers come first, because leaders are busier.
     pub nodes: Vec<NodeId>,
 }
@@ -53,8 +55,8 @@ impl Replicas {
     ) -> Result<Vec<Result<BackedUpGroup, TaskError>>, TaskError> {
         if self.is_alone {
             let status = self.node.status();
-            let own =
-                |group: &GroupStatus| seen(group.shard, Some(group), vec![self.node.node_id()]);
+            let id = self.node.node_id();
+            let own = |group: &GroupStatus| seen(group.shard, Some((id, group)), vec![id]);
             return Ok(status.groups.iter().map(own).collect());
         }
         let seen = fetch_cluster_state(&self.directory, &self.node, &self.network).await;
@@ -100,17 +102,17 @@ fn of_cluster(cluster: &ClusterState) -> Vec<Result<BackedUpGroup, TaskError>> {
         let mut replicas: Vec<_> = replicas.collect();
         replicas.sort();
         let nodes = replicas.into_iter().map(|(_, node)| node).collect();
-        seen(group.shard, leader, nodes)
+        seen(group.shard, group.leader.zip(leader), nodes)
     };
     groups.map(of_group).collect()
 }
 
 fn seen(
     shard: ShardId,
-    leader: Option<&GroupStatus>,
+    leader: Option<(NodeId, &GroupStatus)>,
     nodes: Vec<NodeId>,
 ) -> Result<BackedUpGroup, TaskError> {
-    let stopped = leader.and_then(|leader| match &leader.role {
+    let stopped = leader.and_then(|(_, leader)| match &leader.role {
         RaftRole::Stopped { cause } => Some(cause),
         _ => None,
     });
@@ -120,10 +122,11 @@ fn seen(
             cause: cause.clone(),
         }),
         (None, None) => Err(TaskError::NoLeader(shard)),
-        (Some(leader), None) => Ok(BackedUpGroup {
+        (Some((id, leader)), None) => Ok(BackedUpGroup {
             shard,
             committed_index: leader.committed_index,
             timeline: timeline_of(leader.term),
+            leader: id,
             nodes,
         }),
     }

@@ -32,10 +32,13 @@ use crate::{
     archive::ArchiveState,
     error::{ServiceError, SettingsError, TaskError},
     job::BackupJob,
+    log_comparison::compare_on_leader,
     peers::{self, BackupRequest, BackupResponse},
     records::{BackupRecords, RepositoryRecord, SharedRecords, SnapshotRecord},
     replicas::Replicas,
-    repository_tasks, schedule,
+    repository_tasks,
+    rollback_guard::RollbackGuard,
+    schedule,
     snapshot::{RunState, SNAPSHOT_JOB, SnapshotMaker},
     worker::BackupWorker,
 };
@@ -512,10 +515,21 @@ impl BackupService {
             }
         };
         let is_recorded = !is_dry && config.to.as_ref() == Some(&job.to);
-        let pruned =
-            tokio::task::spawn_blocking(move || repository_tasks::prune(&job, &config, is_dry));
-        let pruned = pruned.await.map_err(TaskError::from).flatten();
-        if is_recorded {
+        let prune = async {
+            let guard = RollbackGuard::open(&self.workers, &self.replicas, &job).await?;
+            if !is_dry {
+                // A leaderless shard must not keep a full repository from being pruned.
+                let groups = self.replicas.each_group().await?;
+                let groups = Vec::from_iter(groups.into_iter().flatten());
+                guard.check_all(&groups).await?;
+            }
+            let job = job.clone();
+            tokio::task::spawn_blocking(move || repository_tasks::prune(&job, &config, is_dry))
+                .await?
+        };
+        let pruned: Result<BackupPruned, TaskError> = prune.await;
+        // The archive reports a rollback. A record of it would outlast the change of repository.
+        if is_recorded && !pruned.as_ref().is_err_and(TaskError::is_rollback) {
             self.record_prune(pruned.as_ref().err().map(ToString::to_string))
                 .await;
         }
@@ -624,6 +638,10 @@ impl BackupService {
                     until,
                 );
                 BackupResponse::Log(archived.await?)
+            }
+            BackupRequest::Compare { shard, end } => {
+                let compared = compare_on_leader(&self.replicas.node, ShardId(shard), end);
+                BackupResponse::Compared(compared.await?)
             }
             BackupRequest::End { run } => {
                 let own = [self.workers.own_id];

@@ -30,6 +30,7 @@ use super::{
     job::BackupJob,
     records::SnapshotRecord,
     replicas::{BackedUpGroup, Replicas},
+    rollback_guard::RollbackGuard,
     worker::GroupProgress,
 };
 
@@ -162,6 +163,9 @@ impl SnapshotMaker<'_> {
     /// Fails if a group cannot be read or stored. The next snapshot reuses the data written so far.
     pub async fn make(&self) -> Result<SnapshotRecord, TaskError> {
         let groups = self.replicas.groups().await?;
+        let guard = RollbackGuard::open(self.workers, self.replicas, self.job).await?;
+        guard.check_all(&groups).await?;
+        guard.raise_generation(&groups).await;
         self.run.groups.store(
             u32::try_from(groups.len()).unwrap_or(u32::MAX),
             Ordering::Relaxed,
@@ -195,6 +199,9 @@ impl SnapshotMaker<'_> {
                 return Err(TaskError::Recovered(group.shard));
             }
         }
+        // A VM snapshot that includes memory can resume in the middle of a backup.
+        let guard = RollbackGuard::open(self.workers, self.replicas, self.job).await?;
+        guard.check_all(&groups).await?;
         let archived = groups.into_iter().map(|group| {
             let position = read[&group.shard].summary().position.index;
             let followed = self.run.logs.lock().get(&group.shard).copied();
@@ -411,6 +418,7 @@ mod tests {
             shard: ShardId(shard),
             committed_index: 1,
             timeline: 0,
+            leader: NodeId(1),
             nodes: nodes.iter().copied().map(NodeId).collect(),
         }
     }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use mailrook_backup::{ArchivedEntry, BackupWriter, GroupManifest, RepositoryId, timeline_of};
+use mailrook_backup::{ArchivedEntry, BackupWriter, GroupManifest, timeline_of};
 use mailrook_cluster::{CommittedEntries, CommittedEntry, Node};
 use mailrook_supervisor::supervise_blocking;
 use mailrook_types::{ShardId, Timestamp};
@@ -358,14 +358,6 @@ impl BackupWorker {
         Ok(recorded?)
     }
 
-    /// Id of the repository that is currently at the job's location. Blocks.
-    ///
-    /// # Errors
-    /// Fails if the location is unreachable or has no repository.
-    pub fn repository(&self, job: &BackupJob) -> Result<RepositoryId, TaskError> {
-        Ok(self.archive(job)?.repository())
-    }
-
     /// Damage recorded in the job's repository since the snapshot at `snapshot_ms`. Blocks.
     ///
     /// # Errors
@@ -469,8 +461,11 @@ impl BackupWorker {
     }
 
     /// Returns the writer for archiving. It is reused only while the same repository is at the
-    /// location, because files signed for another repository would be unreadable.
-    fn archive(&self, job: &BackupJob) -> Result<Arc<BackupWriter>, TaskError> {
+    /// location, because files signed for another repository would be unreadable. Blocks.
+    ///
+    /// # Errors
+    /// Fails if the location is unreachable or has no usable repository.
+    pub fn archive(&self, job: &BackupJob) -> Result<Arc<BackupWriter>, TaskError> {
         let open = self.archive.lock().clone();
         if let Some((of, writer)) = open
             && of == *job

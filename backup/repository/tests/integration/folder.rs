@@ -4,8 +4,8 @@ use std::{fs, ops::ControlFlow, sync::mpsc, thread};
 
 use crate::support::{DAY_MS, Site, State};
 use mailrook_backup::{
-    ArchivedEntry, BackupError, BackupReader, BackupTarget, BackupWriter, GroupPosition, Identity,
-    RepositorySecrets, Retention, SnapshotFacts, VerifyDepth,
+    ArchivedEntry, BackupCatalog, BackupError, BackupReader, BackupTarget, BackupWriter,
+    Generation, GroupPosition, Identity, RepositorySecrets, Retention, SnapshotFacts, VerifyDepth,
 };
 
 #[test]
@@ -332,4 +332,38 @@ fn an_old_backup_keeps_the_log_up_to_its_own_time() {
     let verified = writer.verify(VerifyDepth::Contents, &|_, _| ()).unwrap();
     assert_eq!(verified.problems, [""; 0], "nothing is damaged");
     assert_eq!(verified.gaps.len(), 1, "{:?}", verified.gaps);
+}
+
+#[test]
+fn diverged_repository_refuses_writers_and_stays_readable() {
+    let site = Site::new();
+    let (writer, state) = (site.create(), State::random(1, 50));
+    let id = site.back_up(&writer, &[(1, &state)], 1_000);
+    let catalog = BackupCatalog::open(&site.target).unwrap();
+    catalog.check_not_diverged().unwrap();
+    for refused in [
+        Err(writer.mark_diverged()),
+        writer.check_not_diverged(),
+        catalog.check_not_diverged(),
+        site.open().map(drop),
+        site.try_create().map(drop),
+    ] {
+        assert!(matches!(refused, Err(BackupError::Diverged { .. })));
+    }
+    assert_eq!(State::read(&site.reader(), &id, 1), state);
+}
+
+#[test]
+fn damaged_generation_counts_as_absent() {
+    let site = Site::new();
+    let writer = site.create();
+    assert_eq!(writer.generation().unwrap(), None);
+    let generation = Generation {
+        timeline: 1,
+        number: 7,
+    };
+    writer.record_generation(generation).unwrap();
+    assert_eq!(writer.generation().unwrap(), Some(generation));
+    fs::write(site.folder().join("removed/generation"), [0xff; 80]).unwrap();
+    assert_eq!(writer.generation().unwrap(), None);
 }

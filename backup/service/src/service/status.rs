@@ -104,6 +104,7 @@ impl BackupService {
             every_seconds: self.config.read().every.0.as_secs(),
             troubles,
             probed: false,
+            diverged: archive.is_diverged,
             to,
         }
     }

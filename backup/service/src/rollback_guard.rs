@@ -1,0 +1,160 @@
+//! Detection of a rollback of the data directory, before the coordinator changes a repository.
+//!
+//! A rolled-back cluster reuses log indexes on the same timeline. Its archive would skip the new
+//! entries, and later splice both histories. The repository is therefore closed to writers.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use mailrook_backup::{BackupError, BackupWriter, RepositoryId};
+use mailrook_types::{NodeId, ShardId};
+use tokio::task::spawn_blocking;
+use tracing::warn;
+
+use crate::{
+    access::BackupWorkers,
+    error::TaskError,
+    generation::GenerationCounter,
+    job::BackupJob,
+    log_comparison::{BackupEnd, Continuity, compare_on_leader},
+    peers,
+    replicas::{BackedUpGroup, Replicas},
+};
+
+/// Delay before a comparison is repeated; long enough for a transfer of leadership.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Checks that the cluster continues the history in a repository. Each check fails with an error
+/// that [is a rollback](TaskError::is_rollback) if it does not, and with another if that is unknown.
+pub struct RollbackGuard<'a> {
+    replicas: &'a Replicas,
+    job: &'a BackupJob,
+    writer: Arc<BackupWriter>,
+}
+
+impl<'a> RollbackGuard<'a> {
+    /// Opens the job's repository, and checks that it is not marked as diverged.
+    pub async fn open(
+        workers: &BackupWorkers,
+        replicas: &'a Replicas,
+        job: &'a BackupJob,
+    ) -> Result<RollbackGuard<'a>, TaskError> {
+        let (worker, opened) = (Arc::clone(&workers.own), job.clone());
+        let writer = spawn_blocking(move || worker.archive(&opened)).await??;
+        let guard = RollbackGuard {
+            replicas,
+            job,
+            writer,
+        };
+        guard.with_writer(BackupWriter::check_not_diverged).await?;
+        Ok(guard)
+    }
+
+    /// Id of the repository.
+    pub fn repository(&self) -> RepositoryId {
+        self.writer.repository()
+    }
+
+    /// True if the repository records another end of the archive than `recorded`.
+    pub async fn has_other_end(
+        &self,
+        recorded: &BTreeMap<ShardId, u64>,
+    ) -> Result<bool, TaskError> {
+        let stored = self.with_writer(BackupWriter::all_archived).await?;
+        let recorded = recorded.iter().map(|(shard, index)| (shard.0, *index));
+        Ok(stored.is_some_and(|stored| !recorded.eq(stored)))
+    }
+
+    /// Checks the logs of `groups`, and the generation.
+    pub async fn check_all(&self, groups: &[BackedUpGroup]) -> Result<(), TaskError> {
+        for group in groups {
+            self.check_log(group).await?;
+        }
+        self.check_generation(groups).await
+    }
+
+    /// Checks a group's log on its leader, which needs no access to the repository. Lists the
+    /// group's whole archive.
+    pub async fn check_log(&self, group: &BackedUpGroup) -> Result<(), TaskError> {
+        let shard = group.shard;
+        let end = self.with_writer(move |writer| {
+            Ok(BackupEnd {
+                archive: writer.archived_to(shard.0)?,
+                snapshot: writer.snapshot_position(shard.0)?,
+            })
+        });
+        let end = end.await?;
+        if end == BackupEnd::default() {
+            return Ok(());
+        }
+        let mut compared = self.compare_on(group.leader, shard, end).await;
+        if compared.is_err() && !self.replicas.is_alone {
+            tokio::time::sleep(RETRY_PAUSE).await;
+            let leader = self.replicas.leader(shard).await?;
+            compared = self.compare_on(leader, shard, end).await;
+        }
+        self.enforce(compared?).await
+    }
+
+    /// Checks the generation. `groups` must include the meta group.
+    pub async fn check_generation(&self, groups: &[BackedUpGroup]) -> Result<(), TaskError> {
+        let Some(stored) = self.with_writer(BackupWriter::generation).await? else {
+            return Ok(());
+        };
+        let counter = self.counter(groups)?;
+        self.enforce(counter.compare(stored).await?).await
+    }
+
+    /// Raises the generation, which must have just been checked. A failure is only logged, because
+    /// a cluster that refuses writes must still be backed up.
+    pub async fn raise_generation(&self, groups: &[BackedUpGroup]) {
+        let raise = async {
+            let counter = self.counter(groups)?;
+            let raised = counter.raise().await?;
+            self.with_writer(move |writer| writer.record_generation(raised))
+                .await
+        };
+        if let Err(error) = raise.await {
+            warn!(%error, "cannot raise the generation of the backup repository; will retry");
+        }
+    }
+
+    fn counter(&self, groups: &[BackedUpGroup]) -> Result<GenerationCounter<'a>, TaskError> {
+        let meta = groups.iter().find(|group| group.shard == ShardId::META);
+        Ok(GenerationCounter {
+            directory: &self.replicas.directory,
+            timeline: meta.ok_or(TaskError::NoLeader(ShardId::META))?.timeline,
+            repository: self.repository().to_string(),
+        })
+    }
+
+    async fn compare_on(
+        &self,
+        leader: NodeId,
+        shard: ShardId,
+        end: BackupEnd,
+    ) -> Result<Continuity, TaskError> {
+        let Replicas { node, network, .. } = self.replicas;
+        if leader == node.node_id() {
+            return compare_on_leader(node, shard, end).await;
+        }
+        let compared = peers::send_if_supported(network, leader, peers::compare_log(shard, end));
+        // Backups must go on during a rolling upgrade. The generation is still checked.
+        Ok(compared.await?.unwrap_or(Continuity::Continuous))
+    }
+
+    async fn enforce(&self, continuity: Continuity) -> Result<(), TaskError> {
+        match continuity {
+            Continuity::Continuous => Ok(()),
+            Continuity::Superseded => Err(TaskError::Superseded(self.job.to.clone())),
+            Continuity::Diverged => self.with_writer(|writer| Err(writer.mark_diverged())).await,
+        }
+    }
+
+    async fn with_writer<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&BackupWriter) -> Result<T, BackupError> + Send + 'static,
+    ) -> Result<T, TaskError> {
+        let writer = Arc::clone(&self.writer);
+        Ok(spawn_blocking(move || call(&writer)).await??)
+    }
+}
