@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, StateView, prefix_end};
 
 use crate::{
-    ShardPlacement, key,
+    SETTING_UPGRADE_PROGRESS, ShardPlacement, key,
     tables::{Tables, delete, put},
 };
 
@@ -36,6 +36,8 @@ pub fn forget_machines(view: &mut StateView<'_>) -> Result<(), KvError> {
     for record in [key::CA, key::CA_SUCCESSOR] {
         delete(view, key::cluster(record));
     }
+    // Otherwise a restore to just before the feature level rose would raise it again in minutes.
+    delete(view, key::setting(SETTING_UPGRADE_PROGRESS));
     Ok(())
 }
 
