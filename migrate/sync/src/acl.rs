@@ -71,15 +71,27 @@ impl Pass<'_> {
     pub async fn return_acls(&mut self) -> Result<(), SyncError> {
         let owner = self.users().await?.owner;
         for (at, folder) in self.linked_folders().await? {
-            let result = self.return_acl(at, &folder, &owner).await;
+            let result = self.return_acl(at, &folder, &owner, |_| true).await;
             self.settle(SyncItem::Acl(folder.name.to_string()), result)?;
         }
         Ok(())
     }
 
+    /// Ends the read access that was revoked here, before the old server's folder gets new mail.
+    pub async fn return_revocations(&mut self, at: usize, folder: &Folder) -> Result<(), Fault> {
+        let owner = self.users().await?.owner;
+        let is_revocation = |rights: Rights| !rights.exposes_mail();
+        self.return_acl(at, folder, &owner, is_revocation).await
+    }
+
     /// Revokes the read access that a new folder on the old server has inherited (RFC 4314 §4).
-    /// [`Pass::return_acls`] then grants the rights of the local folder.
-    pub async fn revoke_inherited_acl(&mut self, source: &[u8]) -> Result<(), Fault> {
+    /// [`Pass::return_acls`] then grants the rights of the local folder. If the folder `existed`, its
+    /// rights may have been deliberate, so each is reported.
+    pub async fn revoke_inherited_acl(
+        &mut self,
+        source: &[u8],
+        existed: bool,
+    ) -> Result<(), Fault> {
         let entries = imap!(self.remote, client => client.acl(source))?;
         let mut users = self.users().await?;
         let (mut guests, mut has_own_entry) = (Vec::new(), false);
@@ -104,8 +116,10 @@ impl Pass<'_> {
         }
         for guest in guests {
             imap!(self.remote, client => client.set_acl(source, &guest, ""))?;
-            if is_group(&guest) {
-                let reason = format!("{guest} does not inherit its rights to the parent folder");
+            if existed || is_group(&guest) {
+                let reason = format!(
+                    "the rights of {guest} were revoked: the folder gets only the shares that it has here"
+                );
                 self.report.note(SyncItem::Acl(readable(source)), reason);
             }
         }
@@ -267,6 +281,7 @@ impl Pass<'_> {
         at: usize,
         folder: &Folder,
         owner: &Address,
+        is_selected: fn(Rights) -> bool,
     ) -> Result<(), Fault> {
         let here = self.mail.acl(folder).await?;
         let link = &self.checkpoint.links[at];
@@ -300,6 +315,7 @@ impl Pass<'_> {
                 rights,
             });
         }
+        changes.retain(|change| is_selected(change.rights));
         if !changes.is_empty() && !self.remote.client().await?.has_capability("ACL") {
             let reason = "the folder is no longer shared: the old server has no ACLs";
             self.report

@@ -78,7 +78,10 @@ impl Pass<'_> {
         let mut refused = HashSet::new();
         let mut can_remove = self.report.is_complete();
         for &(at, folder) in &live {
-            let result = self.return_messages(&plan, at, folder, &mut refused).await;
+            let result = match self.return_revocations(at, folder).await {
+                Ok(()) => self.return_messages(&plan, at, folder, &mut refused).await,
+                Err(fault) => Err(fault),
+            };
             can_remove &= self.settle(self.item(at), result)?.is_some();
         }
         if can_remove {

@@ -178,7 +178,7 @@ impl Pass<'_> {
         let status = self.remote.status(&source).await?;
         // An empty folder may stem from an interrupted rollback.
         if !exists || status.messages == Some(0) {
-            self.revoke_inherited_acl(&source).await?;
+            self.revoke_inherited_acl(&source, exists).await?;
         }
         let validity = status
             .uid_validity

@@ -187,6 +187,34 @@ async fn public_folders_move_in_and_back_with_their_owner() {
 
 #[tokio::test]
 #[ignore = "needs --system"]
+async fn rollback_revokes_a_share_before_it_copies_mail() {
+    let server = Server::dovecot(2).unwrap();
+    let mut rig = Rig::imap_only(&server, 0).await;
+    let mut client = rig.old_client().await;
+    client.create(b"Staff", None).await.unwrap();
+    client.set_acl(b"Staff", COLLEAGUE, "lr").await.unwrap();
+    let mut worker = rig.worker();
+    complete(worker.final_delta().await);
+    worker.release().await.unwrap();
+    let revoked = vec![(
+        Grantee::User(mailrook_types::Address::parse(COLLEAGUE).unwrap()),
+        Rights::NONE,
+    )];
+    let staff = rig.folder("Staff").await;
+    rig.mail().set_acl(&staff, revoked).await.unwrap();
+    rig.append_here("Staff", 1).await.unwrap();
+
+    rig.control.sent.lock().clear();
+    complete(rig.worker().sync_back().await);
+    let sent = rig.control.sent.lock();
+    assert!(
+        sent.find(COLLEAGUE).unwrap() < sent.find("APPEND").unwrap(),
+        "{sent}"
+    );
+}
+
+#[tokio::test]
+#[ignore = "needs --system"]
 async fn rollback_keeps_a_subfolder_of_a_shared_folder_private() {
     let server = Server::dovecot(2).unwrap();
     let mut rig = Rig::imap_only(&server, 0).await;
