@@ -1,5 +1,4 @@
-//! Upgrade of three nodes from a released program to this one, one after the other, while mail
-//! arrives and is read.
+//! Upgrades from released programs to this one, and downgrades back.
 //!
 //! `./mailrook-dev test --long` builds the released programs and keeps them in the cache.
 //! `released.rs` shows that their data can be opened.
@@ -9,19 +8,26 @@
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use std::time::{Duration, Instant};
 
+use mailrook_tests::client::{Imap, Smtp, dot_stuffed};
 use mailrook_tests::cluster::{Clients, Cluster, ClusterOptions};
-use mailrook_tests::harness::mailrook_bin;
+use mailrook_tests::harness::{Node, NodeOptions, mailrook_bin, wait_until};
+use serde_json::Value;
 
 /// Environment variable with the folder of released programs, each named by its commit.
 const PROGRAMS: &str = "MAILROOK_RELEASED_PROGRAMS";
 
 /// Highest feature level of the program under test.
-const LEVEL_HIGHEST: u64 = 14;
+const LEVEL_HIGHEST: u64 = 15;
 
-fn released_program(commit: &str) -> Option<PathBuf> {
-    let program = PathBuf::from(std::env::var_os(PROGRAMS)?).join(commit);
-    program.is_file().then_some(program)
+/// Commit of the latest release, to which a site can go back.
+const PREVIOUS: &str = "c1f5e51";
+
+fn released_program(commit: &str) -> PathBuf {
+    let program = std::env::var_os(PROGRAMS).map(|all| PathBuf::from(all).join(commit));
+    (program.filter(|program| program.is_file()))
+        .unwrap_or_else(|| panic!("[skip: no program of {commit}; `test --long` builds it]"))
 }
 
 fn feature_level(cluster: &Cluster) -> u64 {
@@ -48,12 +54,199 @@ fn cluster_of_release_0_2_0_is_upgraded_under_load() {
     upgrade_node_by_node("3f5eb1d");
 }
 
+#[test]
+#[ignore = "needs --long"]
+fn cluster_of_release_0_3_0_is_upgraded_and_downgraded_under_load() {
+    upgrade_node_by_node(PREVIOUS);
+}
+
+#[test]
+#[ignore = "needs --long"]
+fn single_server_goes_back_to_release_0_3_0_with_its_mail_and_backup() {
+    upgrade_and_go_back(1);
+}
+
+#[test]
+#[ignore = "needs --long"]
+fn three_nodes_go_back_to_release_0_3_0_with_their_mail_and_backup() {
+    upgrade_and_go_back(3);
+}
+
+#[test]
+#[ignore = "needs --long"]
+fn level_of_release_0_3_0_rises_by_itself_after_ten_healthy_minutes() {
+    let rises = |nodes| {
+        let mut site = start_previous(nodes);
+        let upgraded = Instant::now();
+        site.restart_as(&mailrook_bin().unwrap()).unwrap();
+        run(&site, &["cluster", "set", "--upgrade-after", "1m"]);
+        while upgrade_status(&site)["feature_level"] != LEVEL_HIGHEST {
+            assert!(upgraded.elapsed() < Duration::from_secs(3600), "not raised");
+            thread::sleep(Duration::from_secs(10));
+        }
+        assert!(upgraded.elapsed() >= Duration::from_secs(600));
+    };
+    thread::scope(|scope| {
+        scope.spawn(|| rises(1));
+        rises(3);
+    });
+}
+
+#[test]
+fn single_server_keeps_its_level_and_delay_until_cluster_upgrade() {
+    const LEVEL_MAX: &str = "MAILROOK_FEATURE_LEVEL_MAX";
+    let mut site = Node::start_with(NodeOptions {
+        accounts: 1,
+        environment: [(LEVEL_MAX.to_owned(), "13".to_owned())].into(),
+        ..NodeOptions::default()
+    })
+    .unwrap();
+    site.restart_with("").unwrap();
+    run(&site, &["cluster", "set", "--upgrade-after", "7d"]);
+    let is_counting = |site: &Node| {
+        run(site, &["status"]).contains("level: 13; a downgrade is possible for another 6d23h")
+    };
+    wait_until(Duration::from_secs(60), "the delay", || is_counting(&site)).unwrap();
+    let new_feature = ["namespace", "set", "--site", "--separator", "."];
+    let refusal = String::from_utf8(site.command(&new_feature).unwrap().stderr).unwrap();
+    assert!(refusal.contains("mailrook cluster upgrade"), "{refusal}");
+
+    let remaining_ms = |site: &Node| upgrade_status(site)["remaining_ms"].as_u64().unwrap();
+    let before = remaining_ms(&site);
+    site.restart_with_environment("", &[(0, LEVEL_MAX, "13")])
+        .unwrap();
+    site.restart_with("").unwrap();
+    assert!(remaining_ms(&site) < before);
+    run(&site, &["cluster", "upgrade"]);
+    run(&site, &new_feature);
+    assert_eq!(upgrade_status(&site)["remaining_ms"], Value::Null);
+}
+
+#[test]
+fn new_site_starts_at_the_highest_level() {
+    let site = Node::start(1).unwrap();
+    assert_eq!(upgrade_status(&site)["feature_level"], LEVEL_HIGHEST);
+}
+
+fn start_previous(nodes: u16) -> Node {
+    Node::start_with(NodeOptions {
+        nodes,
+        accounts: 1,
+        binary: Some(released_program(PREVIOUS)),
+        ..NodeOptions::default()
+    })
+    .unwrap()
+}
+
+/// Runs a command that must succeed, and returns its output.
+fn run(site: &Node, arguments: &[&str]) -> String {
+    let output = site.command(arguments).unwrap();
+    assert!(output.status.success(), "{arguments:?}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn upgrade_status(site: &Node) -> Value {
+    site.json_at(0, &["status"]).unwrap()["upgrade"].take()
+}
+
+/// Delivers a small message and one with an attachment of several chunks, and returns their bodies.
+fn deliver(site: &Node, label: &str) -> [String; 2] {
+    let user = &site.account(0).user;
+    let mut lmtp = Smtp::connect_lmtp(site.ports().lmtp).unwrap();
+    [1, 8_000].map(|lines| {
+        let body: String = (0..lines)
+            .map(|line| format!("{label:A<60}{line:016}\r\n"))
+            .collect();
+        let message = format!(
+            "Subject: {label} {lines}\r\nMIME-Version: 1.0\r\nContent-Type: application/pdf\r\n\
+             Content-Transfer-Encoding: base64\r\n\r\n{body}"
+        );
+        let replies = lmtp.lmtp_stuffed("a@example.net", &[user], &dot_stuffed(message.as_bytes()));
+        assert!(replies.unwrap()[0].is_positive());
+        body
+    })
+}
+
+fn assert_inbox(site: &Node, bodies: &[String]) {
+    let account = site.account(0);
+    for node in &site.info().nodes {
+        let mut imap = Imap::login(node.ports.imap, &account.user, &account.password).unwrap();
+        imap.ok("EXAMINE INBOX").unwrap();
+        let messages = imap.uid_fetch("1:*", "BODY.PEEK[TEXT]").unwrap();
+        assert_eq!(messages.len(), bodies.len());
+        for (message, body) in messages.iter().zip(bodies) {
+            assert!(message.get("BODY[TEXT]").unwrap().bytes() == body.as_bytes());
+        }
+    }
+}
+
+fn upgrade_and_go_back(nodes: u16) {
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+    let (repository, key) = (path("backup"), path("backup.key"));
+    let mut site = start_previous(nodes);
+    let public = &site.json_at(0, &["backup", "key", &key]).unwrap()["public_key"];
+    let backup = format!("[backup]\nto = {repository:?}\nrecipients = [{public}]\n");
+    site.restart_with(&backup).unwrap();
+    let mut bodies = deliver(&site, "before").to_vec();
+    run(&site, &["backup", "create"]);
+
+    site.restart_as(&mailrook_bin().unwrap()).unwrap();
+    let is_counting = || run(&site, &["status"]).contains("possible for another 2d23h");
+    wait_until(Duration::from_secs(60), "the delay", is_counting).unwrap();
+    run(&site, &["cluster", "set", "--upgrade-after", "7d"]);
+    bodies.extend(deliver(&site, "snapshot"));
+    run(&site, &["backup", "create"]);
+    bodies.extend(deliver(&site, "archive"));
+    let user = site.account(0).user.clone();
+    // The previous release reads the snapshot and the log archive that this one writes.
+    wait_until(Duration::from_secs(180), "the log archive", || {
+        let out = tempfile::tempdir().unwrap();
+        let mut export = std::process::Command::new(released_program(PREVIOUS));
+        export.args([
+            "restore",
+            "mbox",
+            &user,
+            "--from",
+            &repository,
+            "--key",
+            &key,
+        ]);
+        let output = export.arg("--to").arg(out.path()).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let inbox = std::fs::read_to_string(out.path().join(&user).join("INBOX.mbox")).unwrap();
+        thread::sleep(Duration::from_secs(3));
+        inbox.contains("Subject: archive 8000")
+    })
+    .unwrap();
+    // After a crash, it also replays this release's Raft log.
+    site.kill_node(0).unwrap();
+
+    site.restart_as(&released_program(PREVIOUS)).unwrap();
+    assert_inbox(&site, &bodies);
+    bodies.extend(deliver(&site, "after"));
+    run(&site, &["backup", "create"]);
+    run(
+        &site,
+        &["backup", "verify", "--restore", "5", "--key", &key],
+    );
+
+    site.restart_as(&mailrook_bin().unwrap()).unwrap();
+    let is_possible = || upgrade_status(&site)["feature_level_possible"] == LEVEL_HIGHEST;
+    wait_until(Duration::from_secs(60), "the new level", is_possible).unwrap();
+    run(&site, &["cluster", "upgrade"]);
+    run(
+        &site,
+        &["backup", "verify", "--restore", "5", "--key", &key],
+    );
+    assert_inbox(&site, &bodies);
+}
+
 fn upgrade_node_by_node(commit: &str) {
-    let released = released_program(commit)
-        .unwrap_or_else(|| panic!("[skip: no program of {commit}; `test --long` builds it]"));
+    let released = released_program(commit);
     let mut cluster = Cluster::start(ClusterOptions {
         accounts: Clients::accounts_needed(),
-        program: Some(released),
+        program: Some(released.clone()),
         ..ClusterOptions::default()
     })
     .unwrap();
@@ -74,17 +267,21 @@ fn upgrade_node_by_node(commit: &str) {
         assert_eq!(clients.look(&spaces).unwrap(), []);
         cluster.verify().unwrap();
     };
-    for number in cluster.numbers() {
-        under_load(&mut cluster, &mut |cluster| {
-            cluster.upgrade_node(number, &this).unwrap();
-        });
-        assert_eq!(feature_level(&cluster), before, "raised too early");
+    let programs = match commit {
+        PREVIOUS => vec![&this, &released, &this],
+        _ => vec![&this],
+    };
+    for program in programs {
+        for number in cluster.numbers() {
+            under_load(&mut cluster, &mut |cluster| {
+                cluster.upgrade_node(number, program).unwrap();
+            });
+            assert_eq!(feature_level(&cluster), before, "raised too early");
+        }
     }
     under_load(&mut cluster, &mut |cluster| {
-        let upgrade = ["cluster", "upgrade"];
-        let raised = cluster.anyone().unwrap().ask(&upgrade, "");
-        // The command is refused if the release already has the highest level.
-        assert_eq!(raised.is_ok(), before < LEVEL_HIGHEST, "{raised:?}");
+        let node = cluster.anyone().unwrap();
+        node.ask(&["cluster", "upgrade"], "").unwrap();
     });
     assert_eq!(feature_level(&cluster), LEVEL_HIGHEST);
 }

@@ -1112,6 +1112,9 @@ operations! {
             /// Rate limit of automatic rebalancing; 0 turns it off.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             auto_rebalance_bytes_per_second: Option<u64>,
+            /// Time for which all nodes must run a new version before the feature level rises.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            upgrade_after_ms: Option<u64>,
         } => {
             operation: write "cluster-set" in Cluster;
             call: cluster_set -> ();
@@ -1127,6 +1130,7 @@ operations! {
                     (preferred_zone.as_ref()).map(|zone| format!("preferred-zone {zone:?}")),
                     auto_rebalance_bytes_per_second
                         .map(|rate| format!("auto-rebalance {rate} B/s")),
+                    upgrade_after_ms.map(|ms| format!("upgrade-after {ms} ms")),
                 ]
                 .into_iter()
                 .flatten()

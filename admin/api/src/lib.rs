@@ -62,6 +62,7 @@ mod share;
 mod sieve;
 mod status;
 mod trace;
+mod upgrade;
 
 pub use access::{Permission, Target};
 pub use account::{
@@ -130,6 +131,7 @@ pub use shards::list_shards;
 pub use share::{MailboxShare, ShareGrantee};
 pub use sieve::{AccountSieveInfo, ForwardingInfo, ScriptOwner, SieveScriptInfo, VacationInfo};
 pub use status::{CertificateInfo, FailedOrderInfo, ListenerInfo, ServerHealth, ServerStatus};
+pub use upgrade::UpgradeStatus;
 
 // Modules that declare operations are exported whole, so that a new type needs no entry here.
 pub use account_sync::*;

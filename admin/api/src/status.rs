@@ -58,6 +58,9 @@ pub struct ServerStatus {
     /// Status of the account sync from LDAP; `None` if the cluster does not sync accounts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub account_sync: Option<crate::AccountSyncStatus>,
+    /// Feature level; `None` while the account directory is unreachable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upgrade: Option<crate::UpgradeStatus>,
     /// Problems that cannot be derived from the other fields: logged errors, unresponsive filters,
     /// settings that differ between nodes, and the local problems of the other nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

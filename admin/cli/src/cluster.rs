@@ -102,9 +102,10 @@ pub enum ClusterCommand {
     RewindTime,
     /// Raise the feature level, once all nodes run the new version
     #[command(
-        after_help = "Example:\n  mailrook cluster upgrade\n\nThe feature level is raised automatically once \
-         all nodes have run the new version for ten minutes. After that, you cannot\ndowngrade. \
-         Asks for confirmation on a terminal."
+        after_help = "Example:\n  mailrook cluster upgrade\n\nAfter that, you cannot downgrade. \
+         Without this command, the level rises after three days, or the time set with\n`mailrook \
+         cluster set --upgrade-after`. Also works on a single server. Asks for confirmation on a \
+         terminal."
     )]
     Upgrade {
         /// Do not ask for confirmation
@@ -133,6 +134,10 @@ pub struct SetArguments {
     /// second; "on" means 2MiB
     #[arg(long, value_name = "on|off|SIZE", value_parser = parse_auto_rebalance)]
     pub auto_rebalance: Option<u64>,
+    /// Time for which an upgrade can be undone before the feature level rises, also on a single
+    /// server (default: 3d)
+    #[arg(long, value_name = "DURATION", value_parser = TimeSpan::parse)]
+    pub upgrade_after: Option<TimeSpan>,
 }
 
 /// Rate for `--auto-rebalance on`: 180 GB per day, or a sixtieth of a gigabit link.
@@ -249,16 +254,17 @@ pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), Cli
                     "Set the number of shards to {shards}? It can never be decreased."
                 ))?;
             }
+            let ms = |TimeSpan(time)| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
             let request = AdminRequest::ClusterSet {
                 copies: arguments.copies,
-                heal_after_ms: (arguments.heal_after)
-                    .map(|TimeSpan(time)| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
+                heal_after_ms: arguments.heal_after.map(ms),
                 shards: arguments.shards,
                 preferred_zone: (arguments.preferred_zone).map(|zone| match zone.as_str() {
                     "none" => String::new(),
                     _ => zone,
                 }),
                 auto_rebalance_bytes_per_second: arguments.auto_rebalance,
+                upgrade_after_ms: arguments.upgrade_after.map(ms),
             };
             done(
                 context,

@@ -12,7 +12,7 @@ use mailrook_admin_api::{
     RaftGroupStatus, ScrubStatus, ServerStatus,
 };
 use mailrook_config::TimeSpan;
-use mailrook_doctor::problems;
+use mailrook_doctor::{UPGRADE_ADVICE, downgrade_window, problems};
 use mailrook_types::ShardId;
 use serde::Serialize;
 
@@ -170,6 +170,7 @@ fn own(status: &ServerStatus) -> String {
     let migrations = (status.migrations.as_ref()).map_or(String::new(), migrations_line);
     let sync =
         (status.account_sync.as_ref()).map_or(String::new(), super::account_sync::status_line);
+    let level = feature_level_line(status).unwrap_or_default();
     let certificates = status.certificates.iter();
     let certificates: String = certificates
         .map(|certificate| {
@@ -180,13 +181,25 @@ fn own(status: &ServerStatus) -> String {
         })
         .collect();
     format!(
-        "{}store: {groups} groups, log {}, free disk {}\n{attachments}{scrub}{backup}{migrations}{sync}{certificates}program: mailrook {}, process {}, up {uptime}",
+        "{}store: {groups} groups, log {}, free disk {}\n{attachments}{scrub}{backup}{migrations}{sync}{certificates}{level}program: mailrook {}, process {}, up {uptime}",
         status.queue.as_ref().map_or(String::new(), queue_lines),
         number("log_bytes"),
         number("disk_free_bytes"),
         status.version,
         status.pid,
     )
+}
+
+/// Shows how long a downgrade remains possible. Otherwise, a cluster's level is among its settings.
+fn feature_level_line(status: &ServerStatus) -> Option<String> {
+    let upgrade = status.upgrade.as_ref()?;
+    let level = upgrade.feature_level;
+    match downgrade_window(upgrade) {
+        Some(window) => Some(format!(
+            "feature level: {level}; {window}\n  -> {UPGRADE_ADVICE}\n"
+        )),
+        None => (status.cluster.is_none()).then(|| format!("feature level: {level}\n")),
+    }
 }
 
 /// Shows the space that decoding, compressing and sharing attachments saves on this node.
@@ -406,12 +419,6 @@ fn groups(groups: &[RaftGroupStatus]) -> String {
 /// Describes the cluster-wide settings.
 fn upkeep(cluster: &ClusterStatus) -> String {
     let mut text = format!("Feature level {}", cluster.feature_level);
-    if let Some(possible) = cluster.feature_level_possible {
-        text += &format!(
-            "; all nodes support level {possible}: it will be raised automatically within \
-             minutes, or run `mailrook cluster upgrade`"
-        );
-    }
     if let Some(zone) = &cluster.preferred_zone {
         text += &format!("\nPreferred zone for leaders: {zone}");
     }

@@ -10,7 +10,7 @@ use mailrook_admin_api::{
 use mailrook_cluster::{NodeHealth, RaftRole};
 use mailrook_control::{
     ClusterState, MemberCredentialStatuses, NodeReport, ReplicaChecks, ReplicaComparison,
-    highest_common_level, members_awaited,
+    members_awaited,
 };
 use mailrook_placement::{
     LeaderPreference, LossImpact, MaskedFaults, PlacementInput, UnderReplicatedGroup,
@@ -19,6 +19,8 @@ use mailrook_placement::{
 use mailrook_store_api::meta::{ClusterTrust, NodeRecord, NodeState, StorelessNodeRoles};
 use mailrook_transport::ClusterCertificate;
 use mailrook_types::{NodeId, NodeRole, ShardId, Timestamp};
+
+use crate::upgrade::highest_common_level;
 
 /// Returns the display name of a Raft group.
 pub fn group_name(shard: ShardId) -> String {
@@ -67,7 +69,7 @@ pub fn status(
         copies: view.settings.copies,
         heal_after_ms: view.settings.heal_after_ms,
         feature_level: view.settings.feature_level,
-        feature_level_possible: highest_common_level(view),
+        feature_level_possible: highest_common_level(view.settings.feature_level, &view.nodes),
         ca: trust.and_then(|trust| ca(trust, papers, &names)),
         nodes: (view.nodes.iter())
             .map(|record| ClusterNodeStatus {

@@ -1,6 +1,7 @@
 //! Cluster-wide administration, coordinated by the node that receives the request.
 //!
-//! - [`ClusterAdministration`]: cluster status, join tokens, replacing a node, upgrades.
+//! - [`ClusterAdministration`]: cluster status, join tokens, replacing a node.
+//! - [`FeatureLevelUpgrade`]: raising the feature level, on request or after a delay.
 //! - [`ClusterSessions`]: listing and closing the sessions of all nodes.
 //! - [`ScrubService`]: the background scrub, and the messages that damage affects.
 //! - [`erase_deleted`]: forced erasure of deleted mail.
@@ -18,6 +19,7 @@ mod local_node;
 mod refusals;
 mod scrub;
 mod sessions;
+mod upgrade;
 
 pub use administration::ClusterAdministration;
 pub use cluster_peers::ClusterPeers;
@@ -27,3 +29,4 @@ pub use faults::{FaultsRequest, NodeFaults};
 pub use local_node::LocalNode;
 pub use scrub::ScrubService;
 pub use sessions::{ClusterSessions, NetworkPeers, ShardLeaderHints};
+pub use upgrade::{FeatureLevelUpgrade, UPGRADE_TICK, UpgradeTimer};

@@ -37,6 +37,7 @@ mod spf;
 #[cfg(test)]
 mod testing;
 mod tlsrpt;
+mod upgrade;
 mod verdict;
 
 use std::net::SocketAddr;
@@ -54,6 +55,7 @@ pub use node::{CLOCK_OFF_MS, SEEDS_ADVICE, clock_off, problems};
 pub use published_records::check_records;
 pub use site::SiteFacts;
 pub use spam_filter::BayesTraining;
+pub use upgrade::{UPGRADE_ADVICE, downgrade_window};
 pub use verdict::overview;
 
 /// Information about the host that only a running server can provide.

@@ -133,6 +133,7 @@ pub(super) fn status() -> ServerStatus {
         scrub: None,
         migrations: None,
         account_sync: None,
+        upgrade: None,
         reported_problems: Vec::new(),
     }
 }

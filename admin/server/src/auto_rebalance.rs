@@ -272,6 +272,9 @@ fn healthy_cluster(status: &ServerStatus) -> Result<&ClusterStatus, String> {
         .cluster
         .as_ref()
         .ok_or("the cluster status is unavailable")?;
+    let common_level = cluster
+        .feature_level_possible
+        .unwrap_or(cluster.feature_level);
     for node in cluster.nodes.iter().filter(|node| node.state != "removed") {
         let obstacle = if !node.reachable {
             "is unreachable"
@@ -281,7 +284,7 @@ fn healthy_cluster(status: &ServerStatus) -> Result<&ClusterStatus, String> {
             "is degraded"
         } else if node.state == "draining" || node.client_drain.is_some() {
             "is drained"
-        } else if node.feature_level_max > Some(cluster.feature_level) {
+        } else if node.feature_level_max > Some(common_level) {
             "is being upgraded"
         } else {
             continue;

@@ -42,6 +42,7 @@ use super::{
     ServerHost, SessionHost, StartupHost, admin_router,
 };
 
+mod quarantine;
 mod queue;
 mod quota;
 mod racing_writers;
@@ -74,6 +75,7 @@ fn status(not_ready_because: Vec<String>) -> ServerStatus {
         scrub: None,
         migrations: None,
         account_sync: None,
+        upgrade: None,
         reported_problems: Vec::new(),
     }
 }
@@ -286,6 +288,7 @@ fn start_with(limits: ConnectionLimits) -> Server {
         tables: Arc::new(twin.clone()),
         queue: Arc::new(twin.clone()),
         display_names: Arc::default(),
+        dkim_lock: Arc::default(),
         hashing: BlockingPool::new(2, 10),
         bayes: mailrook_bayes::JunkClassifier::new(Arc::new(twin.clone())),
         host: Arc::new(StillHost),

@@ -98,6 +98,7 @@ impl EarlyListeners {
             scrub: None,
             migrations: None,
             account_sync: None,
+            upgrade: None,
             reported_problems: Vec::new(),
         }
     }

@@ -18,7 +18,8 @@ use mailrook_admin_api::{
     ServerStatus,
 };
 use mailrook_admin_cluster::{
-    ClusterAdministration, ClusterSessions, LocalNode, ScrubService, erase_deleted,
+    ClusterAdministration, ClusterSessions, FeatureLevelUpgrade, LocalNode, ScrubService,
+    erase_deleted,
 };
 use mailrook_admin_server::{
     AdminError, BackupHost, ClusterHost, ExaminationInput, MigrationHost, NodeAddresses,
@@ -155,6 +156,11 @@ impl RunningServer {
     /// Handles of the store; `None` once the server stops.
     pub(super) fn local_node(&self) -> Option<LocalNode> {
         self.store.read().as_deref().map(StoreServices::local)
+    }
+
+    /// Access to the feature level; `None` once the store is closed.
+    pub(super) fn upgrade(&self) -> Option<FeatureLevelUpgrade> {
+        self.store.read().as_ref().map(|store| store.upgrade())
     }
 
     pub(super) fn node_status(&self) -> Option<NodeStatus> {
@@ -488,6 +494,12 @@ impl ServerHost for RunningServer {
 
     fn rewind_time(&self) -> BoxFuture<'_, Result<u32, AdminError>> {
         super::clock::rewind(self).boxed()
+    }
+
+    fn raise_feature_level(&self) -> BoxFuture<'_, Result<u32, AdminError>> {
+        let upgrade = self.upgrade();
+        let stopping = || AdminError::Unavailable("the server is stopping".to_owned());
+        async move { upgrade.ok_or_else(stopping)?.raise_now().await }.boxed()
     }
 
     fn sessions(&self) -> Arc<dyn SessionHost> {

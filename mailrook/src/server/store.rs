@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mailrook_admin_cluster::{ClusterPeers, LocalNode};
+use mailrook_admin_cluster::{ClusterPeers, FeatureLevelUpgrade, LocalNode};
 use mailrook_backup_service::Replicas;
 use mailrook_cluster::{
     ConsensusGroup, DamagedNode, FaultInjection, Node, NodeOpenError, NodeOptions,
@@ -76,6 +76,8 @@ pub struct StoreServices {
     pub network: Arc<dyn ClusterNetwork>,
     /// Services for other nodes; `None` on a standalone server.
     pub cluster: Option<ClusterServices>,
+    /// Highest feature level that this node supports.
+    level_max: u32,
 }
 
 /// Services of a node in a multi-node cluster.
@@ -182,12 +184,13 @@ impl StoreServices {
             client,
             looking,
             network,
+            level_max: levels.highest,
         };
         super::search_dump::load(&store, &dir).await;
         store.wait_for_directory(starting).await?;
         super::clock::publish(&store);
         if store.cluster.is_none() {
-            store.raise_level(levels).await?;
+            store.check_level().await?;
             store.warn_if_shard_count_differs(config.store.shards);
         }
         store.announce_first_shards().await?;
@@ -203,6 +206,14 @@ impl StoreServices {
             looking: self.looking.clone(),
             network: Arc::clone(&self.network),
             peers: cluster.map(|cluster| Arc::clone(&cluster.peers)),
+        }
+    }
+
+    /// Access to the feature level.
+    pub fn upgrade(&self) -> FeatureLevelUpgrade {
+        FeatureLevelUpgrade {
+            local: self.local(),
+            level_max: self.level_max,
         }
     }
 
@@ -243,36 +254,27 @@ impl StoreServices {
         }
     }
 
-    /// Raises the feature level of a standalone node; in a cluster, the controller raises it.
-    async fn raise_level(&self, levels: FeatureLevels) -> Result<(), String> {
+    /// Refuses a standalone server's store if its feature level is too high, and starts a new one
+    /// at the highest level.
+    async fn check_level(&self) -> Result<(), String> {
         let settings = self.client.read(meta_query::cluster_settings()).await;
-        let level = settings.map_err(|error| error.to_string())?.feature_level;
-        if level > levels.highest {
+        let settings = settings.map_err(|error| error.to_string())?;
+        let (level, to) = (settings.feature_level, self.level_max);
+        if level > to {
             return Err(format!(
                 "the data directory is at feature level {level}, but this version supports at \
-                 most {}: run the version that last used it, or a newer one",
-                levels.highest
+                 most {to}: run the version that last used it, or a newer one"
             ));
         }
-        if level == levels.highest {
+        if !settings.is_at_first_level() {
             return Ok(());
         }
-        let to = levels.highest;
-        match self
+        let raised = self
             .client
             .write(meta_command::raise_feature_level(to))
-            .await
-        {
-            Ok(Err(refusal)) => Err(format!("cannot raise the feature level to {to}: {refusal}")),
-            Ok(Ok(())) => Ok(()),
-            // Features of the new level stay off until the next start; existing data is still
-            // served.
-            Err(error @ StoreError::Full(_)) => {
-                warn!(%error, "the feature level stays at {level}");
-                Ok(())
-            }
-            Err(error) => Err(error.to_string()),
-        }
+            .await;
+        (raised.map_err(with_remedy)?)
+            .map_err(|refusal| format!("cannot raise the feature level to {to}: {refusal}"))
     }
 
     /// Warns if the configured number of shards differs from the store's, because the setting has
@@ -292,19 +294,16 @@ impl StoreServices {
 
     /// Marks the initial shards of a new cluster as available for accounts.
     async fn announce_first_shards(&self) -> Result<(), String> {
-        let text = |error: StoreError| match error {
-            StoreError::Full(_) => {
-                format!("{error}: free disk space, or lower store.disk_reserve")
-            }
-            error => error.to_string(),
-        };
         let registered = self.client.read(meta_query::shards()).await;
-        if !registered.map_err(text)?.is_empty() {
+        if !registered.map_err(with_remedy)?.is_empty() {
             return Ok(());
         }
         let shards = self.node.groups().map(|group| group.shard());
         let shards = shards.filter(|shard| *shard != ShardId::META).collect();
-        self.client.register_shards(shards).await.map_err(text)
+        self.client
+            .register_shards(shards)
+            .await
+            .map_err(with_remedy)
     }
 
     /// Transfers leadership of this node's groups, so that no client has to wait for an election.
@@ -355,6 +354,13 @@ impl ClusterServices {
             controller: links.connect(node, client, Arc::clone(&reached) as _, member),
             reached,
         }
+    }
+}
+
+fn with_remedy(error: StoreError) -> String {
+    match error {
+        StoreError::Full(_) => format!("{error}: free disk space, or lower store.disk_reserve"),
+        error => error.to_string(),
     }
 }
 

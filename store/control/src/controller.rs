@@ -33,7 +33,6 @@ use crate::{
     cluster_state::{self, ClusterState, ReportedGroup},
     control_service::ControlService,
     credential_store::NodeCredentialStore,
-    feature_level_upgrade::FeatureLevelUpgrade,
     member_list::MemberList,
     member_list_digest::MemberListDigest,
     move_metrics::AccountMoveMetrics,
@@ -118,7 +117,6 @@ struct RunningController {
     replica_steps: ReplicaSteps,
     leader_preference: LeaderPreferenceTracker,
     movers: Movers,
-    upgrade: FeatureLevelUpgrade,
 }
 
 impl ClusterController {
@@ -139,7 +137,6 @@ impl ClusterController {
             replica_steps: ReplicaSteps::default(),
             leader_preference: LeaderPreferenceTracker::default(),
             movers: Movers::default(),
-            upgrade: FeatureLevelUpgrade::default(),
         };
         // The state outlives a panic, because dropping it would abort a mover that has fenced an
         // account.
@@ -229,7 +226,6 @@ impl RunningController {
         self.replica_steps.forget_logged_reasons();
         self.leader_preference = LeaderPreferenceTracker::default();
         self.movers.stop_account_movers();
-        self.upgrade = FeatureLevelUpgrade::default();
     }
 
     /// Collects the cluster's state, and starts the next steps.
@@ -272,24 +268,7 @@ impl RunningController {
         self.movers
             .continue_account_moves(context, &cluster)
             .await?;
-        self.raise_feature_level(&cluster).await?;
         self.advance_ca_rotation(&cluster, node).await
-    }
-
-    /// Raises the feature level once all nodes have supported the next one for a while.
-    async fn raise_feature_level(&mut self, cluster: &ClusterState) -> Result<(), StoreError> {
-        let Some(to) = self.upgrade.due_level(cluster) else {
-            return Ok(());
-        };
-        tracing::info!(
-            level = to,
-            "raising the cluster's feature level, which all nodes now support"
-        );
-        let raised = self
-            .context
-            .command(MetaCommand::RaiseFeatureLevel { to })
-            .await;
-        raised.map(drop)
     }
 
     /// Advances a CA rotation once all members have completed its current step.

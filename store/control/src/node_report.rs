@@ -25,7 +25,8 @@ pub struct NodeReport {
 }
 
 impl NodeReport {
-    pub(crate) fn from_node(node: &Node) -> NodeReport {
+    /// Builds the report of the local node.
+    pub fn from_node(node: &Node) -> NodeReport {
         let status = node.status();
         NodeReport {
             disk_full: status.disk_full,

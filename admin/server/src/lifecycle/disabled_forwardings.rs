@@ -94,8 +94,9 @@ impl RequestHandler {
         Ok(self.first_remote(&targets).await?.map(|target| {
             let found = format!("{user} is disabled, but still forwards its mail to {target}.");
             let advice = format!(
-                "Once all nodes are upgraded, `mailrook account disable {user}` suspends this. To \
-                 keep it, run that command, then set the forwarding or activate the script again."
+                "`mailrook account disable {user}` suspends this, after any pending `mailrook \
+                 cluster upgrade`. To keep it, disable the account, then set the forwarding or \
+                 activate the script again."
             );
             Finding::new(Severity::Warning, CHECK, &user.domain, found).with_advice(advice)
         }))

@@ -26,6 +26,7 @@ async fn uneven_cluster() -> (RequestHandler, Vec<AccountId>) {
         tables: Arc::new(twin.clone()),
         queue: Arc::new(twin.clone()),
         display_names: Arc::default(),
+        dkim_lock: Arc::default(),
         hashing: BlockingPool::new(2, 10),
         bayes: mailrook_bayes::JunkClassifier::new(Arc::new(twin)),
         host: Arc::new(StillHost),
@@ -77,7 +78,7 @@ async fn moves(admin: &RequestHandler) -> Vec<AccountMove> {
 async fn nothing_moves_during_a_failure_or_an_upgrade() {
     let (admin, _) = uneven_cluster().await;
     type Fault = fn(&mut ClusterStatus);
-    let faults: [(Fault, &str); 8] = [
+    let faults: [(Fault, &str); 9] = [
         (
             |cluster| cluster.nodes[0].reachable = false,
             "n1 is unreachable",
@@ -102,6 +103,10 @@ async fn nothing_moves_during_a_failure_or_an_upgrade() {
         (
             |cluster| cluster.under_replicated.push("shard 1".to_owned()),
             "missing or moving",
+        ),
+        (
+            |cluster| (cluster.feature_level, cluster.feature_level_possible) = (12, Some(13)),
+            "stays healthy",
         ),
         (|cluster| cluster.heal_after_ms = 600_000, "stays healthy"),
     ];

@@ -69,11 +69,15 @@ impl ClusterController {
         let Some(ca) = files.first_ca().map_err(internal)? else {
             return Ok(());
         };
-        // Until there is a CA, no node that lacks support for this level can have joined; if one
-        // has, the directory refuses. Joining nodes then find the cluster already at its final
-        // level.
-        let to = self.node_config.levels.highest;
-        self.command(MetaCommand::RaiseFeatureLevel { to }).await?;
+        // A new site starts at the highest level: until there is a CA, no older node can have
+        // joined. A restored or formerly standalone site keeps its level, and so its way back.
+        if cluster_state::cluster_settings(&*self.directory)
+            .await?
+            .is_at_first_level()
+        {
+            let to = self.node_config.levels.highest;
+            self.command(MetaCommand::RaiseFeatureLevel { to }).await?;
+        }
         let put =
             meta_command::put_cluster_ca(0, vec![ca.certificate().pem()], to_ca_key_pair(&ca));
         // A refusal means that this node has already stored the CA.
