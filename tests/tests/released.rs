@@ -26,21 +26,31 @@ struct Release {
     /// Clock of the test: minutes after the data was written, so that its queued message has not
     /// expired.
     written_at: i64,
+    feature_level: u32,
 }
 
 const FA0D0E2: Release = Release {
     commit: "fa0d0e2",
+    feature_level: 8,
     written_at: 1_798_075_800,
 };
 
 const F856F89: Release = Release {
     commit: "f856f89",
+    feature_level: 12,
     written_at: 1_798_262_400,
 };
 
 const V0_2_0: Release = Release {
     commit: "3f5eb1d",
+    feature_level: 13,
     written_at: 1_798_608_600,
+};
+
+const V0_3_0: Release = Release {
+    commit: "c1f5e51",
+    feature_level: 14,
+    written_at: 1_798_761_900,
 };
 
 impl Release {
@@ -297,7 +307,7 @@ fn assert_says(told: &Value, expected: &Value, place: &str) {
 fn data_directory_of_release_fa0d0e2_opens_intact() {
     let answers = FA0D0E2.answers();
     let server = Server::start(&FA0D0E2, Source::DataDirectory);
-    assert_whole(&server, &answers);
+    assert_whole_across_upgrade(&server, &FA0D0E2);
     threads_are_gained_in_use(&server, &answers);
     server.stop();
 }
@@ -305,7 +315,7 @@ fn data_directory_of_release_fa0d0e2_opens_intact() {
 #[test]
 fn data_directory_of_release_f856f89_opens_intact() {
     let server = Server::start(&F856F89, Source::DataDirectory);
-    assert_whole(&server, &F856F89.answers());
+    assert_whole_across_upgrade(&server, &F856F89);
     server.stop();
 }
 
@@ -321,6 +331,7 @@ fn rewind_time_repairs_future_timestamps_in_data_of_release_f856f89() {
         String::from_utf8_lossy(&status).contains("newest entry of the Raft log")
     };
     wait_until(Duration::from_secs(60), "the report", is_ahead).unwrap();
+    server.json(&["cluster", "upgrade"]);
     server.json(&["cluster", "rewind-time"]);
     wait_until(Duration::from_secs(60), "the rewind", || !is_ahead()).unwrap();
     let mut answers = F856F89.answers();
@@ -333,22 +344,46 @@ fn rewind_time_repairs_future_timestamps_in_data_of_release_f856f89() {
 #[test]
 fn backup_of_release_f856f89_restores_intact() {
     let server = Server::start(&F856F89, Source::Backup);
-    assert_whole(&server, &F856F89.answers());
+    assert_whole_across_upgrade(&server, &F856F89);
     server.stop();
 }
 
 #[test]
 fn data_directory_of_release_0_2_0_opens_intact() {
     let server = Server::start(&V0_2_0, Source::DataDirectory);
-    assert_whole(&server, &V0_2_0.answers());
+    assert_whole_across_upgrade(&server, &V0_2_0);
     server.stop();
 }
 
 #[test]
 fn backup_of_release_0_2_0_restores_intact() {
     let server = Server::start(&V0_2_0, Source::Backup);
-    assert_whole(&server, &V0_2_0.answers());
+    assert_whole_across_upgrade(&server, &V0_2_0);
     server.stop();
+}
+
+#[test]
+fn data_directory_of_release_0_3_0_opens_intact() {
+    let server = Server::start(&V0_3_0, Source::DataDirectory);
+    assert_whole_across_upgrade(&server, &V0_3_0);
+    server.stop();
+}
+
+#[test]
+fn backup_of_release_0_3_0_restores_intact() {
+    let server = Server::start(&V0_3_0, Source::Backup);
+    assert_whole_across_upgrade(&server, &V0_3_0);
+    server.stop();
+}
+
+/// Checks the data at the release's feature level, which it keeps until told otherwise, and then at
+/// the highest.
+fn assert_whole_across_upgrade(server: &Server, release: &Release) {
+    let level = &server.json(&["status"])["upgrade"]["feature_level"];
+    assert_eq!(level, release.feature_level);
+    assert_whole(server, &release.answers());
+    server.json(&["cluster", "upgrade"]);
+    assert_whole(server, &release.answers());
 }
 
 fn assert_whole(server: &Server, answers: &Answers) {
