@@ -13,17 +13,12 @@ use mailrook_store_api::{
     shared_state::{Codec, Setting},
 };
 use mailrook_types::{Domain, Timestamp};
-use tokio::sync::Mutex;
 
 use super::{
     dkim_schedule::DkimSchedule,
     records::{SiteHost, apply_rotation, host_spf_records, mx_hosts, publish},
     request_handler::{AdminError, AdminResult, DONE, RequestHandler, no_handler},
 };
-
-/// Serializes the read-modify-write of a domain's keys on this node. [`replace_keys`] detects a
-/// change by another node; below feature level 14, it misses one within the round trip of its write.
-pub(super) static CHANGING: Mutex<()> = Mutex::const_new(());
 
 /// Stores a domain's keys by compare-and-set, provided that they still equal `before`.
 pub(super) async fn replace_keys(
@@ -138,7 +133,7 @@ impl RequestHandler {
 
     /// Removes a domain and its DKIM keys.
     pub(super) async fn remove_domain(&self, domain: Domain) -> AdminResult {
-        let _turn = CHANGING.lock().await;
+        let _turn = self.dkim_lock.lock().await;
         let had_scripts = !self.sieve.shared_scripts(Some(&domain)).await?.is_empty();
         let removed = self
             .change(MetaCommand::RemoveDomain(domain.clone()))
@@ -166,7 +161,7 @@ impl RequestHandler {
                 "specify one or two key algorithms".to_owned(),
             ));
         }
-        let _turn = CHANGING.lock().await;
+        let _turn = self.dkim_lock.lock().await;
         let before = self.keys(domain).await?;
         let mut keys = before.clone();
         let now = Timestamp::now();
@@ -201,7 +196,7 @@ impl RequestHandler {
         domain: &Domain,
         change: impl FnOnce(&mut DomainDkimKeys) -> Result<(), DkimKeyError>,
     ) -> AdminResult {
-        let _turn = CHANGING.lock().await;
+        let _turn = self.dkim_lock.lock().await;
         let before = self.keys(domain).await?;
         let mut keys = before.clone();
         change(&mut keys)?;

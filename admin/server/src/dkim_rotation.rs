@@ -16,7 +16,7 @@ use mailrook_types::{Domain, Timestamp};
 use tracing::info;
 
 use super::{
-    dkim::{CHANGING, describe_keys, free_selector},
+    dkim::{describe_keys, free_selector},
     dkim_schedule::{DAY, DkimSchedule, is_past_grace},
     request_handler::{AdminError, AdminResult, RequestHandler},
 };
@@ -171,7 +171,7 @@ impl RequestHandler {
                 keys.remove(&key.selector)?;
             }
         }
-        let _turn = CHANGING.lock().await;
+        let _turn = self.dkim_lock.lock().await;
         if self.stored_schedule(domain).await?.as_ref() != Some(&stored) {
             // An administrator changed the schedule during the lookups.
             return Ok(());
@@ -243,7 +243,7 @@ impl RequestHandler {
         domain: &Domain,
         now: Timestamp,
     ) -> Result<Vec<String>, AdminError> {
-        let _turn = CHANGING.lock().await;
+        let _turn = self.dkim_lock.lock().await;
         let Some(schedule) = self.dkim_schedule(domain).await? else {
             return Ok(Vec::new());
         };

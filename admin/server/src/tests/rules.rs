@@ -46,6 +46,7 @@ async fn only_expired_rules_are_cleaned_up() {
         tables: Arc::new(twin.clone()),
         queue: Arc::new(twin.clone()),
         display_names: Arc::default(),
+        dkim_lock: Arc::default(),
         hashing: BlockingPool::new(1, 1),
         bayes: mailrook_bayes::JunkClassifier::new(Arc::new(twin.clone())),
         host: Arc::new(StillHost),

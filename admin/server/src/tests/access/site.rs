@@ -61,6 +61,7 @@ impl Site {
             tables: Arc::new(store.clone()),
             queue: Arc::new(store.clone()),
             display_names: Arc::default(),
+            dkim_lock: Arc::default(),
             hashing: BlockingPool::new(2, 10),
             bayes: mailrook_bayes::JunkClassifier::new(Arc::new(store.clone())),
             host: Arc::new(host.clone()),

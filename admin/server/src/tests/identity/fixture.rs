@@ -134,6 +134,7 @@ impl Node {
             tables: shared.clone(),
             queue: shared.clone(),
             display_names: Arc::default(),
+            dkim_lock: Arc::default(),
             hashing: BlockingPool::new(2, 10),
             bayes: mailrook_bayes::JunkClassifier::new(shared),
             host: Arc::new(StillHost),
