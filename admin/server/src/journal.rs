@@ -12,12 +12,15 @@ use mailrook_store_api::{
     AccountDirectory, MailQueue, StoreError,
     meta::{PolicyKey, PolicySubject},
     policies::{self, Policy},
-    shard::{DeliveryJobInfo, DeliveryJobState},
+    shard::{DeliveryJobInfo, DeliveryJobState, limits::JOBS_LISTED_MAX},
 };
-use mailrook_types::{Address, Domain};
+use mailrook_types::{Address, Domain, ShardId};
 use tokio::time::{Instant, timeout_at};
 
-use super::request_handler::{AdminError, AdminResult, RequestHandler};
+use super::{
+    queue::hook_hold,
+    request_handler::{AdminError, AdminResult, RequestHandler},
+};
 
 /// Timeout for reading the journal backlog, the same as for the rest of the queue's status.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(2);
@@ -156,18 +159,38 @@ pub async fn journal_backlog(
     let mut lists = Vec::new();
     for destination in &destinations {
         for shard in shards.iter().copied() {
-            let list = queue.list_jobs(shard, None, destination.clone(), BACKLOG_JOBS_MAX);
-            lists.push(async move { (shard, timeout_at(deadline, list).await) });
+            let list = oldest_jobs(queue, shard, destination.clone(), deadline);
+            lists.push(async move { (shard, list.await) });
         }
     }
     let mut reports = BTreeMap::new();
-    for (shard, list) in join_all(lists).await {
-        if let Ok(Ok((jobs, _))) = list {
-            let found = jobs.into_iter().filter(is_journal_report);
-            reports.extend(found.map(|job| ((shard, job.id), job)));
-        }
+    for (shard, jobs) in join_all(lists).await {
+        let found = jobs.into_iter().filter(is_journal_report);
+        reports.extend(found.map(|job| ((shard, job.id), job)));
     }
     count_backlog(reports.into_values())
+}
+
+/// Reads a shard's oldest jobs, past those in a hook's quarantine, which await review.
+async fn oldest_jobs(
+    queue: &dyn MailQueue,
+    shard: ShardId,
+    destination: Option<Domain>,
+    deadline: Instant,
+) -> Vec<DeliveryJobInfo> {
+    let (mut jobs, mut after, mut limit) = (Vec::new(), None, BACKLOG_JOBS_MAX);
+    loop {
+        let list = queue.list_jobs(shard, after, destination.clone(), limit);
+        let Ok(Ok((page, next))) = timeout_at(deadline, list).await else {
+            return jobs;
+        };
+        let has_quarantine = page.iter().any(|job| hook_hold(job).is_some());
+        jobs.extend(page.into_iter().filter(|job| hook_hold(job).is_none()));
+        if next.is_none() || !has_quarantine || jobs.len() >= BACKLOG_JOBS_MAX as usize {
+            return jobs;
+        }
+        (after, limit) = (next, JOBS_LISTED_MAX);
+    }
 }
 
 fn count_backlog(reports: impl Iterator<Item = DeliveryJobInfo>) -> Vec<JournalBacklog> {

@@ -47,7 +47,7 @@ settings! {
         /// DKIM expires early, and then new mail for the failing addresses is deferred.
         undeliverable_size_max: ByteSize = "1GB", size("1MB", "1TB"), agree(Store);
         /// Limit on the cluster's [quarantine](../guides/outbound/queue.md#held-mail). Above it,
-        /// inbound mail that a rule or hook would hold is deferred.
+        /// mail that a rule or hook would hold is deferred. Logged-in users get twice the limit.
         quarantine_size_max: ByteSize = "1GB", size("1MB", "1TB"), agree(Store);
         /// Maximum total outbound connections from this node.
         connections_max: u64 = 200, number(1, 100_000);

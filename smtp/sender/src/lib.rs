@@ -80,7 +80,9 @@ pub use hourly_counters::{CountedUnit, CounterName, HourlyCounters};
 pub use lease::{JobLease, LeaseLostError};
 pub use local_transport::LocalTransport;
 pub use metrics::QueueRunnerMetrics;
-pub use quarantine::{QUARANTINE_TICK, is_quarantine_full, measure_quarantine};
+pub use quarantine::{
+    QUARANTINE_TICK, is_quarantine_full, is_quarantine_full_for_users, measure_quarantine,
+};
 pub use queue_journal::QueueJournal;
 pub use return_paths::ReturnPaths;
 pub use routing_transport::RoutingTransport;

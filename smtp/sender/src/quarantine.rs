@@ -18,15 +18,29 @@ use crate::UNDELIVERABLE_JOB_OVERHEAD as JOB_OVERHEAD;
 /// Interval between measurements. Mail that arrives within it can exceed the limit.
 pub const QUARANTINE_TICK: Duration = Duration::from_secs(10);
 
-/// Limit in bytes that the quarantine exceeds. Set only while it is full.
-const EXCEEDED_LIMIT: Setting<'static, u64> = Setting::new("quarantine-full", Codec::VERSIONED);
+/// Multiple of the limit up to which the mail of logged-in users is held, so that strangers who
+/// fill the quarantine do not block it.
+const USER_LIMIT_FACTOR: u64 = 2;
+
+/// Highest multiple of the limit that the quarantine exceeds. Set only while it is full.
+const EXCEEDED_FACTOR: Setting<'static, u64> = Setting::new("quarantine-full", Codec::VERSIONED);
 
 /// True if the last measurement found the quarantine over its limit.
 ///
 /// # Errors
 /// The directory cannot be reached.
 pub async fn is_quarantine_full(directory: &dyn AccountDirectory) -> Result<bool, StoreError> {
-    Ok(EXCEEDED_LIMIT.get(directory).await?.is_some())
+    Ok(EXCEEDED_FACTOR.get(directory).await?.is_some())
+}
+
+/// True if the quarantine has no room even for the mail of logged-in users.
+///
+/// # Errors
+/// The directory cannot be reached.
+pub async fn is_quarantine_full_for_users(
+    directory: &dyn AccountDirectory,
+) -> Result<bool, StoreError> {
+    Ok(EXCEEDED_FACTOR.get(directory).await? == Some(USER_LIMIT_FACTOR))
 }
 
 /// Compares the cluster's quarantine with `bytes_max`, and publishes the result.
@@ -57,7 +71,7 @@ pub async fn measure_quarantine(
     if upper_bound > bytes_max {
         let scans = occupied
             .iter()
-            .map(|shard| quarantined_bytes(queue, *shard, bytes_max));
+            .map(|shard| quarantined_bytes(queue, *shard, bytes_max * USER_LIMIT_FACTOR));
         for scanned in join_all(scans).await {
             match scanned {
                 Ok(bytes) => used += bytes,
@@ -65,11 +79,10 @@ pub async fn measure_quarantine(
             }
         }
     }
-    let exceeded = (used > bytes_max).then_some(bytes_max);
-    if exceeded.is_some() || result.is_ok() {
-        let replace = |_| Ok::<_, StoreError>(exceeded);
-        EXCEEDED_LIMIT.update(directory, replace).await?;
-    }
+    let exceeded = (1..=USER_LIMIT_FACTOR).rfind(|factor| used > bytes_max * factor);
+    let is_partial = result.is_err();
+    let replace = |old: Option<u64>| Ok::<_, StoreError>(exceeded.max(old.filter(|_| is_partial)));
+    EXCEEDED_FACTOR.update(directory, replace).await?;
     result
 }
 

@@ -185,7 +185,7 @@ async fn try_deliver(
     if let Some(hold) = &prepared.quarantine {
         held = held::hold_all(&prepared.rcpts, hold);
     }
-    let without_room = Box::pin(held::check_room(context, &mut prepared, &held)).await?;
+    Box::pin(held::check_room(context, &prepared, &held)).await?;
 
     if let Some(direct) = context.direct {
         direct.pass_fence().await?;
@@ -229,9 +229,6 @@ async fn try_deliver(
     match outgoing::enqueue(context, &prepared, &plan, &decision.queued, None).await {
         Ok(queued) => enqueued = enqueued.merge(queued),
         Err(error) => decision.refuse_queued(conditions, &reply_to_error(&error)),
-    }
-    if !without_room.is_empty() {
-        decision.defer(conditions, &without_room, &held::no_room_reply());
     }
     let retried = decision.retried_recipients(&plan, &outcomes, enqueued.has_new_message);
     let mut acknowledged_queued = enqueued.confirmations;

@@ -25,7 +25,7 @@ use super::{
     jobs,
     list::each_page,
     missing,
-    other_holds::{OtherHolds, SparedHolds},
+    other_holds::{OtherHolds, SparedHolds, is_hook_hold},
 };
 use crate::{CliError, Context, confirm::confirm, output::counted};
 
@@ -177,6 +177,10 @@ impl SelectedJobs {
         filter: QueueFilter,
     ) -> Result<(), CliError> {
         let wanted = filter.to.clone();
+        // The server keeps a quarantined report as long as its message, so it needs no sparing.
+        let names_reason = filter.reason.is_some();
+        let is_meant =
+            |job: &QueuedJobInfo| names_reason && job.hold.as_ref().is_some_and(is_hook_hold);
         let take = |mut page: Vec<QueuedJobInfo>| {
             page.retain(|job| match &job.hold {
                 Some(hold) if self.spared.includes(hold) => {
@@ -191,7 +195,9 @@ impl SelectedJobs {
                 self.other_recipients
                     .extend(others.map(|to| to.address.clone()));
             }
-            let reports = page.iter().filter(|job| is_journal_report(job));
+            let reports = page
+                .iter()
+                .filter(|job| is_journal_report(job) && !is_meant(job));
             self.reports.extend(reports.map(|job| job.id));
             (self.jobs).extend(page.into_iter().map(|job| (job.id, job.state)));
         };
@@ -409,6 +415,7 @@ fn told(changed: &ChangeResult, change: QueueAction) -> String {
     if left > 0 && changed.unreached.is_empty() {
         let why = match change {
             QueueAction::Retry => "scheduled for later by the sender",
+            QueueAction::Delete | QueueAction::Bounce => "kept to journal quarantined mail",
             _ => "already in that state",
         };
         text += &format!(

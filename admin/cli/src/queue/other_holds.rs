@@ -10,6 +10,10 @@ use crate::output::counted;
 /// Start of the detail of a hook's hold, which shares its reason with access rules.
 const HOOK_PREFIX: &str = "hook ";
 
+pub(super) fn is_hook_hold(hold: &QueuedHoldInfo) -> bool {
+    hold.reason == HoldReason::Rule && hold.detail.starts_with(HOOK_PREFIX)
+}
+
 /// Holds that a change leaves in place.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum SparedHolds {
@@ -27,18 +31,16 @@ impl SparedHolds {
     /// Returns the holds that `queue release` spares if it selects jobs with this filter.
     pub(super) fn by_release(filter: &QueueFilter) -> SparedHolds {
         match (filter.reason, &filter.user) {
-            (Some(_), _) => SparedHolds::Nothing,
             (None, Some(_)) => SparedHolds::Quarantine,
-            (None, None) => SparedHolds::Hooks,
+            _ => SparedHolds::Hooks,
         }
     }
 
     pub(super) fn includes(self, hold: &QueuedHoldInfo) -> bool {
-        let is_quarantine = hold.reason == HoldReason::Rule;
         match self {
             SparedHolds::Nothing => false,
-            SparedHolds::Hooks => is_quarantine && hold.detail.starts_with(HOOK_PREFIX),
-            SparedHolds::Quarantine => is_quarantine,
+            SparedHolds::Hooks => is_hook_hold(hold),
+            SparedHolds::Quarantine => hold.reason == HoldReason::Rule,
             SparedHolds::NotOngoing => !matches!(
                 hold.reason,
                 HoldReason::Administrator | HoldReason::SendingLimit
@@ -66,7 +68,7 @@ impl OtherHolds {
         for (reason, count) in &self.0 {
             text += &format!(
                 "\n{} held for the reason \"{reason}\": review with `mailrook queue list --reason \
-                 {reason}`, and release by ID or with that option.",
+                 {reason}`, and release by ID.",
                 counted(*count, "job stays", "jobs stay")
             );
         }
@@ -92,7 +94,8 @@ mod tests {
         ];
         let by = |filter| SparedHolds::by_release(&serde_json::from_value(filter).unwrap());
         for (spared, count) in [
-            (by(json!({"reason": "rule", "user": "a@x.test"})), 0),
+            (by(json!({"reason": "rule", "user": "a@x.test"})), 1),
+            (by(json!({"reason": "rule"})), 1),
             (by(json!({"state": "held"})), 1),
             (by(json!({"user": "a@x.test"})), 2),
             (SparedHolds::NotOngoing, 4),

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mailrook_admin_api::{AdminReply, CHANGED_MAX, QueueAction, QueuedJobName, UnreachedShard};
 use mailrook_sender::{GiveUpResult, give_up_jobs};
+use mailrook_smtp_server::is_journal_report;
 use mailrook_store_api::{
     StoreError,
     shard::{
@@ -18,7 +19,10 @@ use mailrook_store_api::{
 use mailrook_trace::{EventClass, TraceEvent, TraceStep};
 use mailrook_types::{Domain, ShardId};
 
-use super::{NamedJob, accounts::hold_domain, audit_details::audit_details};
+use super::{
+    NamedJob, accounts::hold_domain, audit_details::audit_details,
+    quarantined_reports::QuarantineId,
+};
 use crate::{
     operator::Operator,
     request_handler::{AdminError, AdminResult, RequestHandler},
@@ -118,6 +122,8 @@ impl RequestHandler {
         tally
     }
 
+    /// Changes the named jobs of a shard. Journal reports in a hook's quarantine are released before
+    /// the first copy of their message, and deleted after the last, so none is sent unjournaled.
     async fn change_in(
         &self,
         change: Change<'_>,
@@ -126,14 +132,45 @@ impl RequestHandler {
         tally: &mut ChangeTally,
     ) -> Result<(), StoreError> {
         let messages = names.iter().map(|job| job.message()).collect();
+        let mut jobs = self.jobs_of(messages).await?;
+        jobs.retain(|job| names.contains(&job.name));
+        let keeps_holds = matches!(change.action, QueueAction::Hold | QueueAction::Retry);
+        if keeps_holds || !change.by.scope.is_site() {
+            return self.change_admitted(change, shard, jobs, tally).await;
+        }
+        let ids = BTreeSet::from_iter(jobs.iter().filter_map(QuarantineId::of));
+        jobs.retain(|job| !is_journal_report(&job.info) || QuarantineId::of(job).is_none());
+        if change.action == QueueAction::Release {
+            for (shard, reports) in self.quarantined_reports(&ids, false).await? {
+                self.change_admitted(change, shard, reports, tally).await?;
+            }
+            return self.change_admitted(change, shard, jobs, tally).await;
+        }
+        self.change_admitted(change, shard, jobs, tally).await?;
+        let delete = Change {
+            action: QueueAction::Delete,
+            ..change
+        };
+        for (shard, reports) in self.quarantined_reports(&ids, true).await? {
+            self.change_admitted(delete, shard, reports, tally).await?;
+        }
+        Ok(())
+    }
+
+    /// Changes those of a shard's jobs that the caller may change.
+    async fn change_admitted(
+        &self,
+        change: Change<'_>,
+        shard: ShardId,
+        jobs: Vec<NamedJob>,
+        tally: &mut ChangeTally,
+    ) -> Result<(), StoreError> {
         // Without owners on record, a domain could not even delete the mail that it holds itself.
         let knows_owners = self.queue.has_custody().await?;
         // A command names one hold, so each owner and rule needs its own.
         let mut by_hold: BTreeMap<_, Vec<NamedJob>> = BTreeMap::new();
-        for job in self.jobs_of(messages).await? {
-            if names.contains(&job.name)
-                && let Some(owner) = change.admit(&job, knows_owners, &mut tally.denied)
-            {
+        for job in jobs {
+            if let Some(owner) = change.admit(&job, knows_owners, &mut tally.denied) {
                 let rule = change.kept_rule(&job);
                 by_hold.entry((owner, rule)).or_default().push(job);
             }

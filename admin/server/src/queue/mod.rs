@@ -12,6 +12,7 @@ mod filter;
 mod named_job;
 mod overview;
 mod quarantine;
+mod quarantined_reports;
 mod queue_info;
 mod senders;
 mod undeliverable;
@@ -45,6 +46,7 @@ pub(crate) use content::check_subject_count;
 pub(crate) use named_job::NamedJob;
 pub use overview::{ShardQueueSummaries, queue_status};
 pub use quarantine::quarantine_problem;
+pub(crate) use quarantined_reports::hook_hold;
 pub(crate) use senders::SENDERS_MAX;
 pub use undeliverable::{undeliverable_backlog, undeliverable_totals};
 

@@ -11,7 +11,7 @@ pub async fn quarantine_problem(directory: &dyn AccountDirectory) -> Option<Find
     let is_full = with_timeout(is_quarantine_full(directory)).await.ok()?;
     let found =
         "The quarantine is full, so inbound mail that a rule or hook would hold is deferred.";
-    let advice = "Review it with `mailrook queue list --reason rule`, release what is wanted, and \
+    let advice = "Review it with `mailrook queue list --reason rule`, release wanted mail by ID, and \
         remove the rest with `mailrook queue delete --reason rule`. Or raise \
         `outgoing.quarantine_size_max` and restart. Mail is accepted again within a minute.";
     is_full.then(|| {

@@ -9,7 +9,7 @@ use mailrook_types::Feature;
 use super::*;
 
 /// Server with the accounts `ann` and `bob` in `a.test`.
-async fn server_with_users() -> Server {
+pub(super) async fn server_with_users() -> Server {
     let server = start();
     for request in [
         json!({"command": "domain-add", "domain": "a.test", "without_keys": true}),
@@ -21,7 +21,7 @@ async fn server_with_users() -> Server {
     server
 }
 
-async fn done(server: &Server, request: Value) -> Value {
+pub(super) async fn done(server: &Server, request: Value) -> Value {
     let reply = server.ask(request).await;
     let has_failed = reply.get("refused").or(reply.get("unavailable")).is_some();
     assert!(!has_failed, "{reply}");
@@ -294,7 +294,7 @@ async fn replace_bob(server: &Server) {
 }
 
 /// Builds a message with the null sender that is held for Bob's account.
-async fn held_for_bob(server: &Server, lifetime: Duration) -> OutgoingMessage {
+pub(super) async fn held_for_bob(server: &Server, lifetime: Duration) -> OutgoingMessage {
     let bob = Address::parse("bob@a.test").unwrap();
     let record = server.twin.account_by_address(&bob).await.unwrap().unwrap();
     let message = Arc::new(PreparedMessage::new(b"Subject: x\r\n\r\ntext\r\n").unwrap());

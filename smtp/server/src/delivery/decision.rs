@@ -130,19 +130,6 @@ impl DeliveryDecision {
         self.unify_replies(conditions);
     }
 
-    /// Replaces the replies of the recipients at these indices, so that the client retries them.
-    pub(crate) fn defer(
-        &mut self,
-        conditions: DeliveryConditions<'_>,
-        rcpts: &[usize],
-        reply: &SmtpReply,
-    ) {
-        for rcpt in rcpts {
-            self.replies[*rcpt] = reply.clone();
-        }
-        self.unify_replies(conditions);
-    }
-
     /// Makes the replies the same for all recipients, unless the protocol is LMTP.
     fn unify_replies(&mut self, conditions: DeliveryConditions<'_>) {
         if conditions.service != SmtpServiceKind::Lmtp {

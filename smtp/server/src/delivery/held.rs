@@ -5,7 +5,7 @@ use std::{
     mem,
 };
 
-use mailrook_sender::is_quarantine_full;
+use mailrook_sender::{is_quarantine_full, is_quarantine_full_for_users};
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 use mailrook_store_api::shard::{HoldOwner, HoldReason, JobHold};
 use mailrook_types::Address;
@@ -43,52 +43,37 @@ pub(super) fn hold_all(rcpts: &[AcceptedRecipient], hold: &JobHold) -> HeldDesti
     held
 }
 
-/// Checks that the quarantine has room. If not, removes the held destinations from the recipients,
-/// and returns the indices of those recipients, which must be deferred. The other destinations get
-/// the message now; if there are none, the deferral is returned as the error.
-///
-/// Submitted mail is exempt: sending limits bound it, and strangers must not be able to block it.
+/// Defers the whole message if the quarantine has no room for its held copies. This comes before
+/// any delivery, which the client's retries would repeat.
 pub(super) async fn check_room(
     context: &DeliveryContext<'_>,
-    prepared: &mut PreparedDelivery,
+    prepared: &PreparedDelivery,
     held: &HeldDestinations,
-) -> Result<Vec<usize>, SmtpReply> {
-    let mut deferred = Vec::new();
-    if held.is_empty() && prepared.quarantine.is_none() {
-        return Ok(deferred);
+) -> Result<(), SmtpReply> {
+    let holds_a_copy = !held.is_empty() && !group_by_hold(&prepared.rcpts, held).is_empty();
+    if !holds_a_copy && prepared.quarantine.is_none() {
+        return Ok(());
     }
     if context.shared.outgoing.is_none() {
         return Err(deferral(
             "the message must be held, but this server has no queue",
         ));
     }
-    let is_full = is_quarantine_full(&*context.shared.dependencies.directory);
-    if context.user.is_some() || !is_full.await.map_err(|error| reply_to_error(&error))? {
-        return Ok(deferred);
+    let directory = &*context.shared.dependencies.directory;
+    let is_full = match context.logged_in() {
+        Some(_) => is_quarantine_full_for_users(directory).await,
+        None => is_quarantine_full(directory).await,
+    };
+    if !is_full.map_err(|error| reply_to_error(&error))? {
+        return Ok(());
     }
-    for (hold, addresses) in group_by_hold(&prepared.rcpts, held) {
-        let cause = &hold.detail;
-        mailrook_trace::note("rule", format_args!("{cause}: the quarantine is full"));
-        for (at, rcpt) in prepared.rcpts.iter_mut().enumerate() {
-            if rcpt.split_off(|to| addresses.contains(to)).is_some() {
-                deferred.push(at);
-            }
-        }
-    }
-    match (prepared.rcpts.iter()).any(|rcpt| rcpt.resolved.delivery_count() > 0) {
-        true => Ok(deferred),
-        false => Err(no_room_reply()),
-    }
-}
-
-/// Reply for mail that a full quarantine cannot take (RFC 3463 §3.4). It does not reveal the verdict.
-pub(super) fn no_room_reply() -> SmtpReply {
-    let text = "insufficient storage for this message, try again later";
-    SmtpReply::new(
+    mailrook_trace::note("rule", format_args!("cannot hold: the quarantine is full"));
+    // RFC 3463 §3.4. The reply does not reveal the verdict.
+    Err(SmtpReply::new(
         ReplyCode::InsufficientStorage452,
         EnhancedCode::SYSTEM_FULL,
-        text,
-    )
+        "insufficient storage for this message, try again later",
+    ))
 }
 
 /// Removes the held destinations from the recipients, and queues the message for them on hold. This

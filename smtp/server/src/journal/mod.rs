@@ -109,7 +109,11 @@ impl JournalEntry {
         let original = self.original.clone();
         let hash = offload(original.len(), move || *blake3::hash(&original).as_bytes());
         let hash = BlobHash(hash.await?);
-        let key = self.key(context, &hash)?;
+        let key = match hold {
+            // A held report is released by its log ID, so it cannot stand in for that of a retry.
+            Some(_) => random_key()?,
+            None => self.key(context, &hash)?,
+        };
         let closing = &context.shared.closing_sessions;
         closing.wait_until_decided(&key).await;
         let trace = &context.trace;

@@ -23,6 +23,9 @@ use super::{
 const ARCHIVE: &str = "in@archive.test";
 const VIRUS: &str = "Subject: x\nC:\nvirus";
 
+/// Limit that one small job exceeds, and that two exceed twice over.
+pub(super) const BELOW_ONE_JOB: u64 = mailrook_sender::UNDELIVERABLE_JOB_OVERHEAD;
+
 pub(super) async fn limit_quarantine(rig: &Rig, bytes_max: u64) {
     let measured = measure_quarantine(&rig.twin, &rig.twin, bytes_max);
     measured.await.unwrap();
@@ -81,16 +84,19 @@ async fn every_copy_is_held_for_the_site_however_the_message_arrives() {
 }
 
 #[tokio::test]
-async fn full_quarantine_defers_only_what_strangers_would_add() {
+async fn full_quarantine_defers_strangers_and_at_twice_the_limit_users() {
     let rig = Rig::open_with_filter(Arc::new(Sorter)).await;
     receive(&rig, USER, VIRUS, "250").await;
-    limit_quarantine(&rig, 1).await;
+    limit_quarantine(&rig, BELOW_ONE_JOB).await;
     receive(&rig, USER, "clean", "250").await;
     let mut client = user(&rig).await;
     send(&mut client, &[OTHER], VIRUS).await;
     client.talk("S: 250").await;
     add_journal(&rig, PolicySubject::Site, ARCHIVE).await;
     receive(&rig, USER, VIRUS, "452 4.3.1").await;
+    limit_quarantine(&rig, BELOW_ONE_JOB).await;
+    send(&mut client, &[OTHER], VIRUS).await;
+    client.talk("S: 452 4.3.1").await;
     assert_eq!((rig.count(USER).await, rig.jobs().await), (1, 2));
     limit_quarantine(&rig, 1 << 30).await;
     receive(&rig, USER, VIRUS, "250").await;

@@ -95,6 +95,17 @@ async fn a_scanner_sends_as_a_user_does() {
 }
 
 #[tokio::test]
+async fn full_quarantine_defers_a_device_like_a_stranger() {
+    let rig = rig(true).await;
+    super::rules::hold_submitted(&rig).await;
+    for code in ["250", "452"] {
+        let reply = submit(&rig, "scanner@example.test", "x@elsewhere.test", "text").await;
+        assert!(reply.starts_with(code), "{reply}");
+        super::quarantine::limit_quarantine(&rig, super::quarantine::BELOW_ONE_JOB).await;
+    }
+}
+
+#[tokio::test]
 async fn others_names_and_floods_are_refused() {
     let rig = rig(true).await;
     let mut client = rig.connect(SmtpServiceKind::Mx);

@@ -16,7 +16,7 @@ use super::{
     custody::{account, targets},
     direct_submission::submission,
     quarantine::limit_quarantine,
-    rig::{Client, Rig, identified},
+    rig::{Client, Rig},
     sieve::script,
     submission::user,
 };
@@ -443,16 +443,27 @@ async fn recipient_and_domain_rules_apply_in_an_alias_domain() {
 }
 
 #[tokio::test]
-async fn full_quarantine_delays_no_copy_that_is_not_held() {
+async fn full_quarantine_defers_the_message_before_any_delivery() {
     let rig = Rig::open().await;
     add(&rig, Some(USER2), Action::Hold, sender("@client.test")).await;
     let mut mx = client(&rig, SmtpServiceKind::Mx).await;
     mx.message(USER2, "first", "250").await;
-    let text = identified("second");
-    for (bytes_max, reply, held) in [(1, "452", 1), (1, "452", 1), (1 << 30, "250", 2)] {
+    for (bytes_max, reply, copies, held) in [(1, "452", 0, 1), (1 << 30, "250", 1, 2)] {
         limit_quarantine(&rig, bytes_max).await;
-        mx.message(BOTH, &text, reply).await;
-        assert_eq!((rig.count(USER1).await, rig.count(USER2).await), (1, 0));
+        mx.message(BOTH, "second", reply).await;
+        assert_eq!(
+            (rig.count(USER1).await, rig.count(USER2).await),
+            (copies, 0)
+        );
         assert_eq!(rig.jobs().await, held);
     }
+}
+
+/// Adds a rule that holds the mail that the site's users and devices submit.
+pub(super) async fn hold_submitted(rig: &Rig) {
+    let conditions = Conditions {
+        origin: Origin::Submitted,
+        ..sender("example.test")
+    };
+    add(rig, None, Action::Hold, conditions).await;
 }

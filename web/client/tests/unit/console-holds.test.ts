@@ -18,9 +18,9 @@ test("an account's release leaves other holds, and names them", () => {
   assert.match(otherHoldsText(jobs.filter(outlastsAccountHold)) ?? "", /^3 jobs stay held .*\(rule, restore\)/);
 });
 
-test("a release by filter leaves the quarantine unless it names the reason", () => {
+test("a release by filter never ends a hook's quarantine", () => {
   for (const [filter, count] of [
-    [{ reason: "rule" }, 0],
+    [{ reason: "rule" }, 1],
     [{}, 1],
     [{ user: "a@x.test" }, 2],
   ] as const)

@@ -6,7 +6,7 @@ import { Outcome, unreachedText } from "../parts/notices.tsx";
 import { hasRole } from "../parts/scope.ts";
 import { QUEUE_FILTERS, queueFilter, queueOptions } from "./filter.ts";
 import { mayReview } from "./jobs.ts";
-import { otherHoldsText, staysQuarantined } from "./other-holds.ts";
+import { isHeldByHook, otherHoldsText, staysQuarantined } from "./other-holds.ts";
 
 /** Most jobs that `queue-change` accepts at once. */
 const JOBS_PER_REQUEST = 1000;
@@ -81,7 +81,7 @@ export async function changeJobs(selection: JobSelection, change: QueueAction) {
     denied > 0 && `Left ${plural(denied, "job")} on hold that only a site administrator can release or delete.`,
   ];
   return {
-    text: `${CHANGES[change].done} ${formatCount(changed)} of ${plural(jobs.length, "job")}.`,
+    text: `${CHANGES[change].done} ${formatCount(changed)} of ${plural(Math.max(changed, jobs.length), "job")}.`,
     warnings,
     unreached,
   };
@@ -153,7 +153,9 @@ export function queueAction(verb: QueueAction, target: Chosen, after?: () => voi
             const jobs = matching.filter((job) => !stays(job));
             // Journal reports look like unwanted bounces, and nobody would learn of their loss.
             const sparesReports = verb === "delete" && !/.@/.test(filter.to ?? "");
-            selection = { jobs: jobs.filter((job) => !(sparesReports && isJournalReport(job))), unreached };
+            // The server keeps a quarantined report as long as its message.
+            const needsSparing = (job: QueuedJobInfo) => isJournalReport(job) && !(filter.reason && isHeldByHook(job));
+            selection = { jobs: jobs.filter((job) => !(sparesReports && needsSparing(job))), unreached };
             const spared = jobs.length - selection.jobs.length;
             return (
               <Outcome

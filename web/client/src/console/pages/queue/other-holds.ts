@@ -8,9 +8,14 @@ export function outlastsAccountHold({ hold }: Job): boolean {
   return !!hold && hold.reason !== "administrator" && hold.reason !== "sending-limit";
 }
 
-/** True if a release by this filter leaves the job in quarantine. Only its detail tells a hook's hold from a rule's. */
-export function staysQuarantined({ hold }: Job, filter: QueueFilter): boolean {
-  return !filter.reason && hold?.reason === "rule" && (!!filter.user || hold.detail.startsWith("hook "));
+/** True if a hook quarantined the job. Only its detail tells a hook's hold from a rule's. */
+export function isHeldByHook({ hold }: Job): boolean {
+  return hold?.reason === "rule" && hold.detail.startsWith("hook ");
+}
+
+/** True if a release by this filter leaves the job in quarantine. */
+export function staysQuarantined(job: Job, filter: QueueFilter): boolean {
+  return isHeldByHook(job) || (!filter.reason && !!filter.user && job.hold?.reason === "rule");
 }
 
 /** Describes the jobs that stay held, if any. */
@@ -18,5 +23,5 @@ export function otherHoldsText(jobs: Job[]): string | undefined {
   if (jobs.length === 0) return undefined;
   const reasons = [...new Set(jobs.map(({ hold }) => hold?.reason))].join(", ");
   const count = jobs.length === 1 ? "1 job stays" : `${jobs.length} jobs stay`;
-  return `${count} held for another reason (${reasons}). See the Held mail page.`;
+  return `${count} held for review (${reasons}). To release a job, select it on the Held mail page.`;
 }
