@@ -237,8 +237,15 @@ impl Pass<'_> {
                 }
             }
         }
-        for other in all.iter().filter(|_| grantee == Grantee::Anyone) {
-            let withheld = withheld_rights(other, all);
+        for other in all {
+            let withheld = match grantee {
+                // Dovecot's `group-override` replaces every other entry of the group's members.
+                _ if other.identifier.starts_with("!$") => {
+                    rights.with_update(RightsUpdate::Remove, parse_rights(&other.rights))
+                }
+                Grantee::Anyone => withheld_rights(other, all),
+                Grantee::User(_) => continue,
+            };
             if rights.has_any(withheld) {
                 rights = rights.with_update(RightsUpdate::Remove, withheld);
                 let name = &other.identifier;

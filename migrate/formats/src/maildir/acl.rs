@@ -1,6 +1,6 @@
 //! ACL files of Dovecot and Courier: an identifier and its rights on each line.
 
-use std::path::Path;
+use std::{collections::BTreeMap, path::Path};
 
 use super::DETAILS_FILE;
 use crate::{AclEntry, Problem, files};
@@ -13,9 +13,11 @@ pub(super) fn read(folder: &Path, warnings: &mut Vec<Problem>) -> Result<Vec<Acl
     for file in [DOVECOT_FILE, "courierimapacl"] {
         let path = folder.join(file);
         let text = files::read_text(&path)?.unwrap_or_default();
+        let mut entries = Vec::new();
         let lines = text.lines().map(str::trim);
         for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
             let (identifier, rights) = line.split_once([' ', '\t']).unwrap_or((line, ""));
+            entries.push((identifier, rights.trim()));
             let grantee = match (identifier, identifier.strip_prefix("user=")) {
                 ("owner" | "administrators", _) => continue,
                 ("anyone" | "anonymous" | "authenticated", _) => "anyone",
@@ -39,20 +41,13 @@ pub(super) fn read(folder: &Path, warnings: &mut Vec<Problem>) -> Result<Vec<Acl
                 rights: rights.trim().to_owned(),
             });
         }
-        // In Dovecot, a user's entry replaces that of `anyone`. Mailrook grants the union of both.
-        if let Some(anyone) = acl.iter().find(|entry| entry.grantee == "anyone")
-            && file == DOVECOT_FILE
+        if file == DOVECOT_FILE
             && !folder.join(DETAILS_FILE).exists()
-            && let Some(user) = acl.iter().find(|user| {
-                anyone
-                    .rights
-                    .contains(|right: char| !user.rights.contains(right))
-            })
+            && let Some((specific, general)) = restriction(&entries)
         {
             let reason = format!(
-                "{} has fewer rights than the `anyone` entry, which is not supported, so the \
-                 folder is not shared",
-                user.grantee
+                "`{specific}` has fewer rights than `{general}`, which is not supported, so the \
+                 folder is not shared"
             );
             return Err(Problem::at(&path, reason));
         }
@@ -61,6 +56,39 @@ pub(super) fn read(folder: &Path, warnings: &mut Vec<Problem>) -> Result<Vec<Acl
         }
     }
     Ok(acl)
+}
+
+/// Finds an entry that takes rights away from an imported one, and returns both identifiers. In
+/// Dovecot, an entry replaces those of lower precedence, whereas Mailrook grants their union.
+fn restriction<'a>(entries: &[(&'a str, &str)]) -> Option<(&'a str, &'a str)> {
+    const PRECEDENCE: [&str; 6] = [
+        "anonymous",
+        "anyone",
+        "authenticated",
+        "group=",
+        "user=",
+        "group-override=",
+    ];
+    // The first entry of each kind that grants each right bounds the cost for long files.
+    let mut grants = BTreeMap::new();
+    let rank = |identifier: &str| {
+        PRECEDENCE
+            .iter()
+            .position(|kind| identifier.starts_with(kind))
+    };
+    for &(identifier, rights) in entries {
+        if let Some(rank) = rank(identifier).filter(|_| !identifier.starts_with("group")) {
+            for right in rights.chars().filter(char::is_ascii_alphabetic) {
+                grants.entry((rank, right)).or_insert(identifier);
+            }
+        }
+    }
+    entries.iter().find_map(|&(specific, rights)| {
+        let own = rank(specific)?;
+        let (_, general) =
+            (grants.iter()).find(|((rank, right), _)| *rank < own && !rights.contains(*right))?;
+        Some((specific, *general))
+    })
 }
 
 /// Formats an ACL for Dovecot.

@@ -353,7 +353,14 @@ fn an_acl_never_grants_more_than_it_did() {
     assert_eq!(grantees, ["bob", "anyone"]);
     assert!(found.warnings[0].reason.contains("group=staff"));
 
-    for (denial, cause) in [("-user=eve lr", "negative"), ("user=eve", "fewer rights")] {
+    for (denial, cause) in [
+        ("-user=eve lr", "negative"),
+        ("user=eve", "fewer rights"),
+        ("authenticated l", "fewer rights"),
+        ("group=temps l", "fewer rights"),
+        ("group-override=temps", "fewer rights"),
+        ("group-override=temps lr\nuser=bob lrw", "than `user=bob`"),
+    ] {
         fs::write(
             root.path().join("dovecot-acl"),
             format!("anyone lr\n{denial}\n"),

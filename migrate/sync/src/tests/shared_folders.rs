@@ -187,6 +187,21 @@ async fn public_folders_move_in_and_back_with_their_owner() {
 
 #[tokio::test]
 #[ignore = "needs --system"]
+async fn group_override_limits_the_rights_of_users() {
+    let server = Server::dovecot(2).unwrap();
+    let mut rig = Rig::imap_only(&server, 0).await;
+    let mut client = rig.old_client().await;
+    client.create(b"Staff", None).await.unwrap();
+    client.set_acl(b"Staff", COLLEAGUE, "lr").await.unwrap();
+    client.set_acl(b"Staff", "!$temps", "l").await.unwrap();
+    complete(rig.worker().sync().await);
+    let acl = rig.mail().acl(&rig.folder("Staff").await).await.unwrap();
+    let rights: Vec<String> = acl.iter().map(|(_, rights)| rights.to_string()).collect();
+    assert_eq!(rights, ["l"]);
+}
+
+#[tokio::test]
+#[ignore = "needs --system"]
 async fn rollback_revokes_a_share_before_it_copies_mail() {
     let server = Server::dovecot(2).unwrap();
     let mut rig = Rig::imap_only(&server, 0).await;
