@@ -186,7 +186,7 @@ fn cluster_survives_a_leader_whose_inbound_packets_are_dropped() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn cluster_survives_a_leader_whose_outbound_packets_are_dropped() {
     strikes_the_leader(Fault::Mute, SILENT);
 }
@@ -251,7 +251,7 @@ fn takes_mail(cluster: &Cluster, node: usize) {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn five_node_cluster_accepts_mail_while_the_leader_reaches_only_one_peer() {
     let _alone = Shared::get_none();
     let options = ClusterOptions {
@@ -359,7 +359,7 @@ fn cluster_survives_a_one_day_clock_jump_on_the_leader() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn cluster_survives_a_paused_follower() {
     let mut shared = Shared::get();
     under_load(shared.cluster(), |cluster| {
@@ -498,7 +498,7 @@ fn node_with_a_full_disk_recovers_once_mail_is_deleted() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn membership_changes_complete_under_load_despite_a_node_kill() {
     // Not the shared cluster, as its nodes change.
     let _alone = Shared::get_none();
@@ -802,7 +802,7 @@ fn at_random(nodes: usize, rounds: u32) {
 /// Runs the same load and checks on a cluster whose nodes acknowledge before they have written: a
 /// power failure then loses the last changes.
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn planted_bug_that_acknowledges_before_fsync_is_detected() {
     const POWER_CUTS_MAX: usize = 5;
     let _alone = Shared::get_none();

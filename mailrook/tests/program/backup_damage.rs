@@ -222,7 +222,7 @@ fn damage(backup: &Path, seed: usize) -> String {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn damaged_backup_file_is_reported_spares_other_mail_and_is_repaired() {
     let is_long = env::var_os("MAILROOK_LONG").is_some();
     let seeds: Vec<usize> = match env::var("MAILROOK_SEED") {

@@ -336,7 +336,7 @@ fn an_old_copy_finds_no_majority(end: fn(&mut Node)) {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn rolled_back_node_gets_no_quorum_after_all_nodes_were_stopped() {
     an_old_copy_finds_no_majority(Node::stop);
 }
@@ -348,7 +348,7 @@ fn rolled_back_node_gets_no_quorum_after_all_nodes_were_killed() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn sole_voter_with_rolled_back_data_directory_refuses_to_serve() {
     let mut machines = Machines::new(2);
     machines.start(1);

@@ -46,7 +46,7 @@ const THUNDERBIRD: MailProgram = MailProgram {
 };
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn clients_reconnect_to_another_node_and_miss_no_mail() {
     let mut cluster = Cluster::start(ClusterOptions {
         accounts: 3,

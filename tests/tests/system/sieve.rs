@@ -124,7 +124,7 @@ fn is_empty(queue: &Value) -> bool {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn node_kills_neither_lose_nor_repeat_fileinto_redirect_or_vacation() {
     let mut cluster = Cluster::start(ClusterOptions {
         accounts: 2,

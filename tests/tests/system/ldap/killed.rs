@@ -13,7 +13,7 @@ const USERS: usize = 2_000;
 const KILLED: usize = 1;
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn ldap_sync_of_a_killed_node_is_completed_by_another_node() {
     let person = |n: usize| {
         let alias = format!("mail: alias{n}@example.test\n");

@@ -15,7 +15,7 @@ const LARGEST: usize = 50_000_000 - 80;
 const ITS_TIME: Duration = Duration::from_secs(120);
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn maximum_size_message_is_relayed_intact() {
     let mut shared = Shared::get();
     let world = shared.world();

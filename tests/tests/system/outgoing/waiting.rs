@@ -57,7 +57,7 @@ fn dns_failure_defers_mail_instead_of_bouncing_it() {
 
 /// Messages for two domains, one of which returns slowly: neither waits for the other.
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn backlog_for_one_domain_drains_quickly_without_starving_others() {
     let queued: usize = if is_long() { 2_000 } else { 1_000 };
     let mut shared = Shared::get();
@@ -128,7 +128,7 @@ fn lost_and_doubled(remote: &Remote, count: usize) -> (usize, usize) {
 /// A user submits mail while the leaders of half of the shards are killed, and repeats it without a
 /// reply, as a mail program does. Everything acknowledged arrives once.
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn mail_submitted_during_leader_elections_is_delivered_once() {
     const MESSAGES: usize = 200;
     let mut shared = Shared::get();
