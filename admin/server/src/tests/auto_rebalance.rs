@@ -105,7 +105,10 @@ async fn nothing_moves_during_a_failure_or_an_upgrade() {
             "missing or moving",
         ),
         (
-            |cluster| (cluster.feature_level, cluster.feature_level_possible) = (12, Some(13)),
+            |cluster| {
+                (cluster.feature_level, cluster.feature_level_possible) = (12, Some(13));
+                cluster.heal_after_ms = 600_000;
+            },
             "stays healthy",
         ),
         (|cluster| cluster.heal_after_ms = 600_000, "stays healthy"),

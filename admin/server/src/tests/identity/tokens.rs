@@ -113,9 +113,22 @@ async fn removal_lockout_and_offboarding_revoke_tokens_for_good() {
     }
 }
 
+/// Removes the administrator as release 0.3.0 does, which leaves the tokens.
+async fn remove_only_the_role(node: &Node) {
+    let roles = PolicySelection::Kind(PolicyKind::ADMIN_ROLE);
+    let role = policies::records(&node.store, roles)
+        .await
+        .unwrap()
+        .remove(0);
+    let removal = policies::change(&node.store, vec![policies::delete(role.key)]);
+    removal.await.unwrap().unwrap();
+}
+
 #[tokio::test(start_paused = true)]
 async fn help_desk_lockout_revokes_tokens_without_naming_them() {
     let (node, tokens) = node_with_tokens().await;
+    // A help desk cannot lock out a current administrator.
+    remove_only_the_role(&node).await;
     let desk = node.add_token("desk", json!({"role": "help-desk"})).await;
     let fields = json!({"address": ANN, "password": PASSWORD});
     let reply = node.call("account-lockout", fields, &desk).await.body;
@@ -131,14 +144,7 @@ async fn help_desk_lockout_revokes_tokens_without_naming_them() {
 #[tokio::test(start_paused = true)]
 async fn tokens_that_outlasted_a_role_are_refused_and_never_revived() {
     let (node, tokens) = node_with_tokens().await;
-    // Release 0.3.0 removes only the role.
-    let roles = PolicySelection::Kind(PolicyKind::ADMIN_ROLE);
-    let role = policies::records(&node.store, roles)
-        .await
-        .unwrap()
-        .remove(0);
-    let removal = policies::change(&node.store, vec![policies::delete(role.key)]);
-    removal.await.unwrap().unwrap();
+    remove_only_the_role(&node).await;
 
     assert_refused(&node, &tokens).await;
     let list = listed(&node).await;
