@@ -208,7 +208,8 @@ fn judge_backup(notes: &mut FindingsBuilder, backup: &BackupStatus) {
                 backup.to
             ),
             "Set backup.to to a new directory or prefix on every node, and run `mailrook reload`. \
-             Keep the old repository: `mailrook restore domain --from` gets the lost mail from it.",
+             Keep the old repository: `mailrook restore domain --from` gets the delivered mail from it. \
+             For queued mail and revoked access, see docs/guides/operations/backup.md.",
         );
         return;
     }

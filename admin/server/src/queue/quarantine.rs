@@ -9,8 +9,7 @@ use super::overview::with_timeout;
 /// Returns a problem while the quarantine is full. An unreachable directory is reported separately.
 pub async fn quarantine_problem(directory: &dyn AccountDirectory) -> Option<Finding> {
     let is_full = with_timeout(is_quarantine_full(directory)).await.ok()?;
-    let found =
-        "The quarantine is full, so inbound mail that a rule or hook would hold is deferred.";
+    let found = "The quarantine is full, so mail that a rule or hook would hold is deferred.";
     let advice = "Review it with `mailrook queue list --reason rule`, release wanted mail by ID, and \
         remove the rest with `mailrook queue delete --reason rule`. Or raise \
         `outgoing.quarantine_size_max` and restart. Mail is accepted again within a minute.";

@@ -192,6 +192,6 @@ function otherRecipientsText(jobs: QueuedJobInfo[], to?: string | null): string 
   return `A job cannot be split, so the selection includes the mail for ${plural(others.size, "other recipient")}: ${names.join(", ")}.`;
 }
 
-function isJournalReport({ sender, received, expires }: QueuedJobInfo): boolean {
+export function isJournalReport({ sender, received, expires }: QueuedJobInfo): boolean {
   return !sender && Date.parse(expires) - Date.parse(received) >= REPORT_LIFETIME_MS_MIN;
 }

@@ -20,7 +20,7 @@ import {
 import { countColumn } from "../parts/columns.tsx";
 import { Warnings } from "../parts/notices.tsx";
 import { hasRole } from "../parts/scope.ts";
-import { QueueButtons, queueAction } from "./changes.tsx";
+import { isJournalReport, QueueButtons, queueAction } from "./changes.tsx";
 import { QUEUE_FILTERS } from "./filter.ts";
 import {
   fetchJobs,
@@ -144,7 +144,7 @@ function columns(preview: (job: ListedJob) => void): Column<ListedJob>[] {
   );
   return [
     { title: "Subject", value: (job) => job.subject, cell: subject },
-    { title: "Sender", value: (job) => job.sender ?? "<>" },
+    { title: "Sender", value: (job) => job.sender ?? (isJournalReport(job) ? "<> (journal report)" : "<>") },
     { title: "Recipient", value: recipientsOf },
     { title: "Reason", value: holdText, cell: reason },
     countColumn("Age", (job) => job.age_ms, formatAge),
