@@ -367,7 +367,10 @@ fn an_acl_never_grants_more_than_it_did() {
         )
         .unwrap();
         let found = Found::maildir(root.path());
-        assert!(found.folder.acl.is_empty() && found.warnings[0].reason.contains(cause));
+        assert_eq!(found.folder.acl, [], "{denial}");
+        // A group's entry is first reported as skipped.
+        let warning = found.warnings.last().unwrap();
+        assert!(warning.reason.contains(cause), "{warning}");
     }
 }
 
