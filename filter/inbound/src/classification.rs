@@ -38,7 +38,7 @@ impl MessageClassifications {
         let mut own = Vec::new();
         let Ok(tokens) = state
             .blocking_pool
-            .run(move || MessageTokens::from_message(&octets))
+            .run_sized(octets.len(), move || MessageTokens::from_message(&octets))
             .await
         else {
             let site = Err(ClassificationError::Unreachable);
