@@ -112,6 +112,7 @@ pub async fn add_app_password(
     let salt = salt_of(Some(&record))?;
     let password = AppPassword::random()?;
     let (password, verifier) = hashing
+        .for_account(record.id)
         .run(move || {
             let verifier = password.verifier(salt);
             (password, verifier)

@@ -269,7 +269,7 @@ impl BrowserLogins {
                 "cannot change the password: this account has none for the web login",
             ));
         };
-        let hashing = &self.logins.hashing;
+        let hashing = &self.logins.hashing.for_account(record.id);
         let scopes = old.scopes.clone();
         let hashed = hash_password(hashing, Some(record), &old.name, scopes, new_password);
         let put = meta_command::put_credential(record.address.clone(), hashed.await?);

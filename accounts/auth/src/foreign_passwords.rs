@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use mailrook_net::BlockingPool;
 use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError, meta::meta_query};
 use mailrook_types::{AccountId, Feature, Timestamp};
 use parking_lot::Mutex;
@@ -18,6 +19,7 @@ use tokio::time::sleep;
 use crate::{
     BackendPasswordChecker, LdapLoginStats, LdapLogins, backend_passwords::BackendPasswords,
     directory_reads::feature_level, password_changes::RenewalBudget,
+    pending_conversions::PendingConversions,
 };
 
 /// Interval at which a node asks the directory if it may offer SCRAM.
@@ -28,6 +30,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub struct ForeignPasswords {
     pub(crate) backends: Option<BackendPasswords>,
     pub(crate) ldap: Option<Arc<LdapLogins>>,
+    pub(crate) conversions: PendingConversions,
+    /// Narrower pool for imported hashes that need more memory than a native one.
+    pub(crate) memory_hard_hashing: Option<BlockingPool>,
     /// Recent renewals of passwords that were changed at back ends; at most one entry per account.
     renewals: Mutex<HashMap<AccountId, RenewalBudget>>,
     has_level: AtomicBool,
@@ -35,9 +40,14 @@ pub struct ForeignPasswords {
 }
 
 impl ForeignPasswords {
-    /// Creates the state of a node that checks passwords at back ends with `checker`.
-    pub fn new(checker: Arc<dyn BackendPasswordChecker>) -> ForeignPasswords {
+    /// Creates the state of a node that checks passwords at back ends with `checker`, and imported
+    /// hashes that need much memory in `memory_hard_hashing`.
+    pub fn new(
+        checker: Arc<dyn BackendPasswordChecker>,
+        memory_hard_hashing: BlockingPool,
+    ) -> ForeignPasswords {
         ForeignPasswords {
+            memory_hard_hashing: Some(memory_hard_hashing),
             backends: Some(BackendPasswords::new(checker)),
             ..ForeignPasswords::default()
         }

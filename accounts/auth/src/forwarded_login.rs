@@ -168,7 +168,8 @@ impl ForwardedLogin {
             let ip = self.attempt.map(|attempt| attempt.address);
             let credential = || format!("password at back end {backend}");
             (logins.history).record_login(user.account.record.id, self.protocol, ip, credential);
-            let renewed = learn_password(&user.account.record, password, logins, directory).await;
+            let renewed =
+                learn_password(&user.account.record, password, ip, logins, directory).await;
             if let Some(record) = renewed {
                 user.account.record = *record;
             }

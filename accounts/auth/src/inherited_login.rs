@@ -8,10 +8,12 @@
 //! If a back end later accepts a different password, the user has changed it there. The new one is
 //! then stored with a new version, which ends the sessions of the old one.
 
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use std::{net::IpAddr, time::Duration};
 
 use mailrook_foreign_hashes::ForeignHash;
-use mailrook_sasl::{Password, PasswordCheck, PasswordSalt, PasswordVerifier};
+use mailrook_sasl::{
+    AccountPasswords, HASH_MEMORY, Password, PasswordCheck, PasswordSalt, PasswordVerifier,
+};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
     meta::{
@@ -27,10 +29,11 @@ use crate::{
     directory_reads::feature_level,
     login::{log_unavailable, needs_second_factor, passwords_for_scope},
     password_changes::renew_password,
+    pending_conversions::Conversion,
     stored_passwords::salt_of,
 };
 
-/// Timeout for storing the password during a login. After a timeout, the next login tries again.
+/// Timeout for writing the hashed password. After a timeout, the next login tries again.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Login whose plaintext password matches none of the account's native verifiers.
@@ -42,7 +45,7 @@ pub(crate) struct InheritedLogin<'a> {
 }
 
 /// Effect of storing a password on the account's sessions.
-enum Stored {
+pub(crate) enum Stored {
     /// No session has ended.
     Unrenewed,
     /// The old password's sessions have ended. Holds the account's new record.
@@ -58,6 +61,7 @@ enum Stored {
 pub async fn learn_password(
     record: &AccountRecord,
     password: &Password,
+    client: Option<IpAddr>,
     logins: &LoginServices,
     directory: &dyn AccountDirectory,
 ) -> Option<Box<AccountRecord>> {
@@ -70,15 +74,14 @@ pub async fn learn_password(
         if check.check_cache(&logins.cache).is_some() {
             return None;
         }
-        let cache = Arc::clone(&logins.cache);
-        let verdict = logins.hashing.run(move || check.check_hash(&cache)).await;
+        let verdict = logins.check_hash(check, client).await;
         if !verdict.is_ok_and(|verdict| verdict.credential().is_none()) {
             return None;
         }
     }
     let login = InheritedLogin {
         password,
-        client: None,
+        client,
         logins,
         directory,
     };
@@ -198,9 +201,13 @@ impl InheritedLogin<'_> {
                 return Ok(false);
             }
         };
+        let pool = match &self.logins.foreign_passwords.memory_hard_hashing {
+            Some(pool) if hash.memory() > HASH_MEMORY => pool,
+            _ => &self.logins.hashing,
+        };
         let password = self.password.clone();
         let verify = move || hash.verify(password.as_sent());
-        let verdict = self.logins.hashing.run(verify).await;
+        let verdict = pool.for_client(self.client).run(verify).await;
         verdict.map_err(|_| LoginFailure::Unavailable)
     }
 
@@ -216,13 +223,29 @@ impl InheritedLogin<'_> {
         accepted.await
     }
 
-    /// Replaces the verifier of `known` with a native one. A failure does not fail the login.
+    /// Stores the password, in the background if it would have to queue and ends no session.
     async fn store(&self, record: &AccountRecord, known: &Credential) -> Stored {
+        if known.foreign().is_none() || !self.logins.hashing.is_busy() {
+            return self.replace_verifier(record, known).await;
+        }
+        self.logins.foreign_passwords.conversions.add(Conversion {
+            record: record.clone(),
+            known: known.clone(),
+            password: self.password.clone(),
+            client: self.client,
+        });
+        Stored::Unrenewed
+    }
+
+    /// Replaces the verifier of `known` with a native one. A failure does not fail the login.
+    pub(crate) async fn replace_verifier(
+        &self,
+        record: &AccountRecord,
+        known: &Credential,
+    ) -> Stored {
+        let verifier = self.native_verifier(record).await;
         let store = async {
-            let (password, salt) = (self.password.clone(), salt_of(Some(record))?);
-            let hash = move || PasswordVerifier::new(&password, salt);
-            let verifier = self.logins.hashing.run(hash).await?;
-            let verifier = inherited_verifier(&verifier.to_bytes());
+            let verifier = inherited_verifier(&verifier?.to_bytes());
             // The first login makes a verifier native, so only a native one has sessions.
             if known.foreign().is_none()
                 && feature_level(self.directory).await? >= Feature::PasswordRenewal.level()
@@ -253,5 +276,29 @@ impl InheritedLogin<'_> {
         };
         tracing::warn!(account = %record.address, error, "cannot store a verified password; the next login tries again");
         Stored::Unrenewed
+    }
+
+    /// Hashes the password, and caches it for the logins that will find the new verifier.
+    async fn native_verifier(
+        &self,
+        record: &AccountRecord,
+    ) -> Result<PasswordVerifier, AccountChangeError> {
+        let (password, salt) = (self.password.clone(), salt_of(Some(record))?);
+        let hash = move || PasswordVerifier::new(&password, salt);
+        let verifier = self
+            .logins
+            .hashing
+            .for_client(self.client)
+            .run(hash)
+            .await?;
+        let passwords = AccountPasswords {
+            account: record.id,
+            version: record.credentials_version,
+            verifiers: Vec::new(),
+        };
+        self.logins
+            .cache
+            .insert(&passwords, self.password, &verifier);
+        Ok(verifier)
     }
 }

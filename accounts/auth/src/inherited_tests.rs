@@ -5,8 +5,9 @@ use std::{net::IpAddr, sync::Arc};
 use futures::future::BoxFuture;
 use mailrook_config::LoginConfig;
 use mailrook_net::{
-    ClientConnection, ConnectionLimiter, ConnectionLimits, LoginAttemptFacts, LoginNameHash,
-    LoginThrottleSettings, PeerAddress, SessionId, SessionRegistry, ShutdownSignal, Stream,
+    BlockingPool, ClientConnection, ConnectionLimiter, ConnectionLimits, LoginAttemptFacts,
+    LoginNameHash, LoginThrottleSettings, PeerAddress, SessionId, SessionRegistry, ShutdownSignal,
+    Stream,
 };
 use mailrook_sasl::{ChannelBindings, Password};
 use mailrook_store_api::{
@@ -122,7 +123,10 @@ impl Site {
         )
         .await;
         let services = LoginServices {
-            foreign_passwords: Arc::new(ForeignPasswords::new(Arc::new(old.clone()))),
+            foreign_passwords: Arc::new(ForeignPasswords::new(
+                Arc::new(old.clone()),
+                BlockingPool::new(1, 10),
+            )),
             config: Arc::new(LoginConfig {
                 masters: vec![address("U@a.test")],
                 ..LoginConfig::default()
@@ -235,6 +239,88 @@ async fn the_first_login_upgrades_a_hash_and_ends_no_session() {
     assert!(import_hash("main", "{PLAIN}secret").is_err());
 }
 
+/// Fills a pool of one thread and no queue until the result is dropped.
+async fn occupy(pool: &BlockingPool) -> std::sync::mpsc::Sender<()> {
+    let (release, released) = std::sync::mpsc::channel();
+    let mut task = std::pin::pin!(pool.run(move || released.recv()));
+    assert!(futures::poll!(&mut task).is_pending());
+    release
+}
+
+/// Returns a site whose hashing pool is full, after Ann's password was verified.
+async fn with_pending_conversion() -> (Site, std::sync::mpsc::Sender<()>) {
+    let mut site = Site::with_ann(import_hash("main", HASH).ok(), AccountHome::Here).await;
+    site.services.hashing = BlockingPool::new(1, 0);
+    let occupied = occupy(&site.services.hashing).await;
+    let password = Password::prepare("ﬁle".as_bytes()).unwrap();
+    learn_password(
+        &*site.ann().await,
+        &password,
+        None,
+        &site.services,
+        &site.cluster,
+    )
+    .await;
+    (site, occupied)
+}
+
+async fn convert_in_an_idle_pool(site: &Site) {
+    let idle = LoginServices {
+        hashing: BlockingPool::new(1, 0),
+        ..site.services.clone()
+    };
+    let conversions = &idle.foreign_passwords.conversions;
+    conversions.convert_all(&idle, &site.cluster).await;
+}
+
+#[tokio::test]
+async fn in_a_login_storm_a_verified_password_is_cached_and_converted_later() {
+    let (site, _occupied) = with_pending_conversion().await;
+    for is_converted in [false, true] {
+        assert_eq!(site.offers_scram().await, is_converted);
+        assert_eq!(site.log_in(Imap, "ﬁle").await, Ok(()));
+        assert_eq!(site.log_in(Imap, "wrong").await, Err(Unavailable));
+        convert_in_an_idle_pool(&site).await;
+    }
+}
+
+#[tokio::test]
+async fn a_pending_conversion_does_not_outlive_a_password_change() {
+    let other_hash = import_hash("main", &HASH.replace("94e1", "0000")).unwrap();
+    for credential in [main_password("new"), other_hash] {
+        let (site, _occupied) = with_pending_conversion().await;
+        let address = address(ANN);
+        change(
+            &site.cluster,
+            MetaCommand::PutCredential {
+                address,
+                credential,
+            },
+        )
+        .await;
+        let changed = site.ann().await;
+        assert_eq!(site.log_in(Imap, "ﬁle").await, Err(Unavailable));
+        convert_in_an_idle_pool(&site).await;
+        assert_eq!(site.ann().await, changed);
+        assert_eq!(site.log_in(Imap, "ﬁle").await, Err(Unavailable));
+    }
+}
+
+#[tokio::test]
+async fn only_memory_hard_hashes_use_the_narrow_pool() {
+    let narrow = BlockingPool::new(1, 0);
+    let _occupied = occupy(&narrow).await;
+    for (kib, failure) in [(64, Credentials), (65_536, Unavailable)] {
+        let digest = "A".repeat(43);
+        let hash = format!("{{ARGON2ID}}$argon2id$v=19$m={kib},t=1,p=1$c29tZXNhbHQ${digest}");
+        let credential = import_hash("main", &hash).unwrap();
+        let mut site = Site::with_ann(Some(credential), AccountHome::Here).await;
+        let passwords = ForeignPasswords::new(Arc::new(site.old.clone()), narrow.clone());
+        site.services.foreign_passwords = Arc::new(passwords);
+        assert_eq!(site.log_in(Imap, "wrong").await, Err(failure));
+    }
+}
+
 #[tokio::test]
 async fn a_disabled_account_neither_logs_in_nor_rules_out_scram() {
     let site = Site::with_ann(import_hash("main", HASH).ok(), AccountHome::Here).await;
@@ -310,7 +396,14 @@ async fn a_proxied_login_teaches_the_current_password() {
     let site = Site::with_ann(import_hash("main", HASH).ok(), at_old()).await;
     let learn = async |text: &str| {
         let password = Password::prepare(text.as_bytes()).unwrap();
-        learn_password(&*site.ann().await, &password, &site.services, &site.cluster).await;
+        learn_password(
+            &*site.ann().await,
+            &password,
+            None,
+            &site.services,
+            &site.cluster,
+        )
+        .await;
     };
     learn("first").await;
     learn("second").await;
@@ -356,7 +449,7 @@ async fn concurrent_logins_with_a_new_password_count_as_one_change() {
         let before = site.ann().await;
         let password = Password::prepare(text.as_bytes()).unwrap();
         for _ in 0..RENEWALS_MAX {
-            learn_password(&before, &password, &site.services, &site.cluster).await;
+            learn_password(&before, &password, None, &site.services, &site.cluster).await;
         }
     }
     assert_eq!(site.ann().await.credentials[0].version, first + 2);
@@ -372,7 +465,14 @@ async fn a_password_that_is_set_here_is_never_replaced() {
     assert_eq!(outcome(step).map(drop), Err(Credentials));
 
     let password = Password::prepare(b"first").unwrap();
-    learn_password(&*site.ann().await, &password, &site.services, &site.cluster).await;
+    learn_password(
+        &*site.ann().await,
+        &password,
+        None,
+        &site.services,
+        &site.cluster,
+    )
+    .await;
     assert_eq!(site.log_in(Smtp, "first").await, Err(Credentials));
     assert_eq!(site.log_in(Smtp, "reset").await, Ok(()));
     assert_eq!(site.checks(), 1);

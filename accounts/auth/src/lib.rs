@@ -44,6 +44,7 @@ mod master_login;
 mod oidc;
 mod oidc_grant;
 mod password_changes;
+mod pending_conversions;
 mod refused_login_log;
 mod revocation;
 mod second_factor;
@@ -100,6 +101,7 @@ pub use login_confirmation::confirm_login;
 pub use login_history::{AccountLogins, LoginHistory, LoginRecord, account_logins};
 pub use master_login::MasterGrant;
 pub use oidc::{SIGN_ON_TIMEOUT, SignOnFailure, SignOnReturn, SignOnSession, SingleSignOn};
+pub use pending_conversions::convert_passwords;
 pub use refused_login_log::{log_refused_login, log_refused_login_as};
 pub use revocation::{
     LoginGrant, REVOCATION_DELAY_MAX, REVOKED_SESSION_TIMEOUT, RevocationWatcher, revoke_sessions,

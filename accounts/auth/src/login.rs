@@ -70,6 +70,25 @@ pub struct LoginServices {
     pub foreign_passwords: Arc<ForeignPasswords>,
 }
 
+impl LoginServices {
+    /// Checks a password against its native verifiers, in the turn of the client's address.
+    pub(crate) async fn check_hash(
+        &self,
+        check: PasswordCheck,
+        client: Option<IpAddr>,
+    ) -> Result<PasswordVerdict, LoginFailure> {
+        let cache = Arc::clone(&self.cache);
+        // Another connection of the same client may have been ahead in the queue.
+        let hash = move || {
+            check
+                .check_cache(&cache)
+                .unwrap_or_else(|| check.check_hash(&cache))
+        };
+        let verdict = self.hashing.for_client(client).run(hash).await;
+        verdict.map_err(|_| LoginFailure::Unavailable)
+    }
+}
+
 impl fmt::Debug for LoginServices {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Logins").finish_non_exhaustive()
@@ -543,7 +562,27 @@ impl LoginDriver {
         logins: &LoginServices,
     ) -> Option<PasswordVerdict> {
         let verdict = check.check_cache(&logins.cache);
-        verdict.or_else(|| self.check_ldap_cache(check, logins))
+        let verdict = verdict.or_else(|| self.check_ldap_cache(check, logins));
+        verdict.or_else(|| self.check_pending_conversion(check, logins))
+    }
+
+    fn check_pending_conversion(
+        &mut self,
+        check: &PasswordCheck,
+        logins: &LoginServices,
+    ) -> Option<PasswordVerdict> {
+        let record = &self.account.as_ref()?.record;
+        let (index, known) = inherited_password(record, self.scope)?;
+        let conversions = &logins.foreign_passwords.conversions;
+        if !conversions.contains(record.id, known, check.password(), &logins.cache) {
+            return None;
+        }
+        self.known_passwords = vec![index];
+        Some(PasswordVerdict::verified(0))
+    }
+
+    fn client(&self) -> Option<IpAddr> {
+        self.attempt.map(|attempt| attempt.address)
     }
 
     /// Checks a password that was not found in any cache.
@@ -581,15 +620,14 @@ impl LoginDriver {
         logins: &LoginServices,
         directory: &dyn AccountDirectory,
     ) -> Result<PasswordVerdict, LoginFailure> {
-        let (password, cache) = (check.password().clone(), Arc::clone(&logins.cache));
-        let verdict = logins.hashing.run(move || check.check_hash(&cache)).await;
-        let verdict = verdict.map_err(|_| LoginFailure::Unavailable)?;
+        let password = check.password().clone();
+        let verdict = logins.check_hash(check, self.client()).await?;
         if verdict.credential().is_some() {
             return Ok(verdict);
         }
         let inherited = InheritedLogin {
             password: &password,
-            client: self.attempt.map(|attempt| attempt.address),
+            client: self.client(),
             logins,
             directory,
         };

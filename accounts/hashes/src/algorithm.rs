@@ -79,6 +79,15 @@ pub(crate) enum DigestKind {
 }
 
 impl Algorithm {
+    /// Bytes of memory that a memory-hard algorithm fills; 0 for the others.
+    pub(crate) fn memory(&self) -> u64 {
+        match self {
+            Algorithm::Argon2 { params, .. } => u64::from(params.m_cost()) << 10,
+            Algorithm::Yescrypt { params, .. } => params.n() * u64::from(params.r()) * 128,
+            _ => 0,
+        }
+    }
+
     /// Hashes a password. `len` is the output length for algorithms with variable-length output.
     /// Returns `None` if the algorithm does not accept this password.
     pub(crate) fn compute(&self, password: &[u8], len: usize) -> Option<Vec<u8>> {

@@ -113,6 +113,11 @@ impl ForeignHash {
         self.decoded.scheme
     }
 
+    /// Bytes of memory that [`ForeignHash::verify`] needs; 0 if they are negligible.
+    pub fn memory(&self) -> u64 {
+        self.decoded.algorithm.memory()
+    }
+
     /// Hashes `password` and compares the result in constant time. May take seconds and 256 MiB, so
     /// do not call this on an async task.
     pub fn verify(&self, password: &[u8]) -> bool {

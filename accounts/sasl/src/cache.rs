@@ -116,8 +116,9 @@ impl PasswordCache {
             .copied()
     }
 
-    /// Records that the password matches `verifier`, which is one of the credentials' verifiers.
-    pub(crate) fn insert(
+    /// Records that the password matches `verifier`. The entry counts only while that is one of the
+    /// account's verifiers.
+    pub fn insert(
         &self,
         credentials: &AccountPasswords,
         password: &Password,

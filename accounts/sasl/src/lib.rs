@@ -53,4 +53,6 @@ pub use mechanism::{ChannelBindings, Mechanism};
 pub use password::{AccountPasswords, Password, PasswordCheck, PasswordError, PasswordVerdict};
 pub use password_quality::{PasswordWeakness, is_password_hash, password_weakness};
 pub use token::{BearerToken, TOKEN_LEN_MAX, TokenRequirements, TokenVerdict};
-pub use verifier::{FakeSaltKey, PasswordSalt, PasswordVerifier, PasswordVerifierError};
+pub use verifier::{
+    FakeSaltKey, HASH_MEMORY, PasswordSalt, PasswordVerifier, PasswordVerifierError,
+};

@@ -39,6 +39,8 @@ const ITERATIONS_MAX: u32 = 10_000_000;
 /// Argon2id memory cost: the second of the equivalent settings in OWASP's Password Storage Cheat
 /// Sheet (2025).
 const ARGON2_MEMORY_KIB: u32 = 19_456;
+/// Bytes of memory that hashing a password takes.
+pub const HASH_MEMORY: u64 = (ARGON2_MEMORY_KIB as u64) << 10;
 const ARGON2_PASSES: u32 = 2;
 const ARGON2_LANES: u32 = 1;
 /// Maximum costs of an imported verifier, which the server pays at each login: 256 MiB, 16 passes.

@@ -27,6 +27,10 @@ pub(super) fn start(
     jobs.spawn("sasl-mechanisms", context, |(passwords, directory)| {
         Box::pin(passwords.watch(&**directory))
     });
+    let context = (services.logins.clone(), directory());
+    jobs.spawn("password-conversion", context, |(logins, directory)| {
+        Box::pin(mailrook_auth::convert_passwords(logins, &**directory))
+    });
     let tables = Arc::clone(&services.tables);
     BrowserLogins::new(services.logins.clone(), directory(), tables, watcher)
 }

@@ -14,7 +14,10 @@ use mailrook_store_api::{
 use mailrook_store_client::StoreClient;
 use murder_proxy::ExternalBackends;
 
-use super::{ldap::Ldap, random, services::cpu_pool, settings};
+use super::{ldap::Ldap, random, services::hashing_pool, settings};
+
+/// Typical memory of an imported Argon2 hash: the default of Dovecot's ARGON2ID, and of PHP.
+const IMPORTED_HASH_MEMORY: u64 = 64 << 20;
 
 /// Name of the directory setting that holds the [`FakeSaltKey`]. All nodes share the key, and it
 /// never changes.
@@ -34,7 +37,10 @@ pub(super) async fn open(
         trusted: settings::networks(&config.login.trusted),
         ..LoginThrottleSettings::default()
     };
-    let foreign_passwords = ForeignPasswords::new(Arc::clone(backends) as _);
+    let foreign_passwords = ForeignPasswords::new(
+        Arc::clone(backends) as _,
+        hashing_pool(IMPORTED_HASH_MEMORY),
+    );
     let foreign_passwords = Arc::new(match ldap {
         Some(ldap) => foreign_passwords.with_ldap(ldap.logins(directory)),
         None => foreign_passwords,
@@ -44,7 +50,7 @@ pub(super) async fn open(
         cache: Arc::new(cache),
         fake_salts: FakeSaltKey::new(fake_salt_key(directory).await?),
         throttle: Arc::new(LoginThrottle::new(throttle)),
-        hashing: cpu_pool(),
+        hashing: hashing_pool(mailrook_sasl::HASH_MEMORY),
         tokens: tokens(config)?,
         config: Arc::new(config.login.clone()),
         app_password_uses: Arc::default(),

@@ -89,6 +89,17 @@ pub(super) fn cpu_pool() -> BlockingPool {
     BlockingPool::new(cores, WAITING_MAX)
 }
 
+/// Creates a pool that runs as many hashes of `hash_memory` bytes as the memory budget and the cores
+/// allow, and at least one.
+pub(super) fn hashing_pool(hash_memory: u64) -> BlockingPool {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let fitting = mailrook_sizing::MemoryShare::PasswordHashing.bytes() / hash_memory;
+    BlockingPool::new(
+        usize::try_from(fitting).unwrap_or(cores).min(cores),
+        WAITING_MAX,
+    )
+}
+
 /// DNS resolver with a cache shared by all components; `None` on nodes that accept no mail.
 fn resolver(config: &Config) -> Result<Option<Arc<dyn Resolve>>, String> {
     let is_front = config.has_role(NodeRole::Front);

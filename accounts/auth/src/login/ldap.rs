@@ -1,6 +1,6 @@
 //! The steps of a login that concern accounts synced from LDAP.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use mailrook_ldap::EntryId;
 use mailrook_sasl::{Password, PasswordCheck, PasswordVerdict};
@@ -106,9 +106,7 @@ impl LoginDriver {
     ) -> Result<PasswordVerdict, LoginFailure> {
         let password = check.password().clone();
         if check.has_hashes() {
-            let cache = Arc::clone(&logins.cache);
-            let verdict = logins.hashing.run(move || check.check_hash(&cache)).await;
-            let verdict = verdict.map_err(|_| LoginFailure::Unavailable)?;
+            let verdict = logins.check_hash(check, self.client()).await?;
             if verdict.credential().is_some() {
                 return Ok(verdict);
             }
@@ -152,7 +150,10 @@ impl LoginDriver {
             })
         });
         match check {
-            Some(check) => ldap.check(check, &logins.hashing).await,
+            Some(check) => {
+                ldap.check(check, &logins.hashing.for_client(self.client()))
+                    .await
+            }
             None => LdapVerdict::Unavailable,
         }
     }
