@@ -26,6 +26,7 @@ mod client;
 mod cluster;
 mod commands;
 mod console_session;
+mod counted;
 mod delegation;
 mod dkim;
 mod dns_record;
@@ -37,6 +38,7 @@ mod json;
 mod known_fields;
 mod lifecycle;
 mod lockout;
+mod memory;
 mod message;
 mod metric_history;
 mod migration;
@@ -94,6 +96,7 @@ pub use cluster::{
 pub use console_session::{
     CONSOLE_COOKIE, ConsoleSession, SignInOptions, SignInRefusal, SignInRequest,
 };
+pub use counted::counted;
 pub use dns_record::{CheckedDnsRecord, DnsCheck, DnsRecord, DnsVerdict, quoted, zone_text};
 pub use erasure::{ErasureGap, ErasureReport};
 pub use lockout::AccountLockout;
@@ -130,6 +133,7 @@ pub use secret::Secret;
 pub use shards::list_shards;
 pub use share::{MailboxShare, ShareGrantee};
 pub use sieve::{AccountSieveInfo, ForwardingInfo, ScriptOwner, SieveScriptInfo, VacationInfo};
+pub use memory::NodeMemory;
 pub use status::{CertificateInfo, FailedOrderInfo, ListenerInfo, ServerHealth, ServerStatus};
 pub use upgrade::UpgradeStatus;
 

@@ -16,6 +16,7 @@ mod backend;
 mod backup;
 mod bayes;
 mod catch_up;
+mod memory;
 mod certificate;
 mod cluster;
 mod confirm;
@@ -87,7 +88,6 @@ pub use domain::all as list_domains;
 pub use output::{Output, counted, human_bytes, one_line, shard_name, table};
 pub use random_password::generate as generate_password;
 pub use remote::RemoteArguments;
-pub use sieve::list_scripts;
 
 /// Commands that need a running server.
 #[derive(Debug, Subcommand)]
@@ -305,14 +305,6 @@ impl Context {
         }
     }
 
-    /// Creates a context without a configuration file, for a server that calls its own socket.
-    pub fn for_socket(socket: PathBuf) -> Context {
-        Context {
-            client: OnceLock::from(AdminClient::new(&socket)),
-            ..Context::new(PathBuf::new(), Output::new(true))
-        }
-    }
-
     /// Directs all requests to a remote server, if the options or the environment select one.
     pub fn with_remote(mut self, arguments: RemoteArguments) -> Result<Context, CliError> {
         arguments.check()?;
@@ -345,7 +337,8 @@ impl Context {
         Ok(Config::load(&self.config)?)
     }
 
-    fn client(&self) -> Result<&AdminClient, CliError> {
+    /// Returns the client for the server.
+    pub fn client(&self) -> Result<&AdminClient, CliError> {
         if let Some(client) = self.client.get() {
             return Ok(client);
         }

@@ -6,6 +6,7 @@ use std::{
     sync::OnceLock,
 };
 
+pub use mailrook_admin_api::counted;
 use mailrook_types::ShardId;
 use serde::Serialize;
 use unicode_width::UnicodeWidthStr;
@@ -210,19 +211,6 @@ pub fn one_line(text: &str, chars_max: usize) -> String {
         Some((cut, _)) => format!("{}…", line[..cut].trim_end()),
         None => line,
     }
-}
-
-/// Formats a count with its noun: `1 job`, `2,113 jobs`.
-pub fn counted(count: u64, one: &str, many: &str) -> String {
-    let digits = count.to_string();
-    let mut text = String::new();
-    for (at, digit) in digits.chars().enumerate() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    format!("{text} {}", if count == 1 { one } else { many })
 }
 
 /// Formats an optional limit; `-` if there is none.

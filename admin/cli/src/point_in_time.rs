@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use chrono::{
     DateTime, Datelike, Days, FixedOffset, Local, LocalResult, Months, NaiveDate, NaiveDateTime,
-    NaiveTime, SecondsFormat, TimeDelta, TimeZone, Weekday,
+    NaiveTime, TimeDelta, TimeZone, Weekday,
 };
 use mailrook_config::TimeSpan;
 use mailrook_types::{Timestamp, millis};
@@ -122,12 +122,6 @@ fn parse_zoned<Z: TimeZone>(text: &str, now: &DateTime<Z>) -> Option<i64> {
             .single()?
             .timestamp_millis(),
     )
-}
-
-/// Formats a time as an exact value for `--at`.
-pub fn argument(time: Timestamp) -> String {
-    let time = DateTime::from_timestamp_millis(time.0).unwrap_or_default();
-    time.to_rfc3339_opts(SecondsFormat::AutoSi, true)
 }
 
 /// Parses a relative time: `now`, `2 hours ago`, `an hour ago`, `1h ago`.

@@ -122,10 +122,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
 }
 
 /// Fetches the scripts of an account, a domain or the site.
-pub fn list_scripts(
-    owner: &ScriptOwner,
-    context: &Context,
-) -> Result<Vec<SieveScriptInfo>, CliError> {
+fn list_scripts(owner: &ScriptOwner, context: &Context) -> Result<Vec<SieveScriptInfo>, CliError> {
     let owner = owner.clone();
     context.send(AdminRequest::sieve_list(owner))
 }

@@ -7,7 +7,6 @@ use crate::{KeyError, NearestRecoveryPoints};
 
 /// Failure to write or read a backup. Each message suggests a remedy.
 #[derive(Clone, Debug, Error)]
-#[non_exhaustive]
 pub enum BackupError {
     /// The repository location is invalid.
     #[error("{0}")]

@@ -1,33 +1,30 @@
-//! `mailrook restore account`: restores mail into a running cluster.
+//! Restore of an account into a running cluster.
 //!
-//! The secret key never leaves this command. The command rebuilds the account from the backup,
+//! The secret key never leaves this process, which rebuilds the account from the backup,
 //! compares it with the live account, and uploads what is missing.
 
-use clap::Args;
-use mailrook_admin_cli::{CliError, Context, counted};
+use mailrook_admin_api::counted;
 use mailrook_admin_server::RestoreMonitor;
-use mailrook_store_api::{
-    guest_access::{RESERVED_NAME_TEXT, is_reserved_name},
-    meta::{AccountRecord, PolicySubject},
-};
+use mailrook_store_api::meta::{AccountRecord, PolicySubject};
 use mailrook_types::{Address, MailboxName, Timestamp};
 
 use super::{
-    SourceArguments,
     account_report::AccountReport,
     account_state::{AccountState, DirectoryState},
+    admin_connection::AdminConnection,
     comparison::PresentMessages,
     contacts::restore_contacts,
     current_names::CurrentNames,
+    error::RestoreError,
     live_account::LiveAccount,
     live_directory::{LiveDirectory, is_same_account},
     losses::Losses,
     mail_transfer::MailTransfer,
+    observer::RestoreObserver,
     policies::restore_policies,
-    progress::Progress,
     repository::RepositorySource,
     routes::{Route, RouteOutcome, by_account, removed_aliases},
-    selection::{Selection, SelectionArguments},
+    selection::Selection,
     shares::PastShares,
     sieve::SieveTransfer,
 };
@@ -38,91 +35,6 @@ const NEW_ID_NOTE: &str = "The restored account has a new ID. Mail that was queu
     accounts' forwarding to it with `mailrook account forward set`. If it received postmaster@ as \
     the domain's oldest account, add that address with `mailrook alias add`.";
 
-/// Arguments of `mailrook restore account`.
-#[derive(Debug, Args)]
-pub struct AccountArguments {
-    /// Address of the account, either now or at the time of the backup
-    #[arg(value_parser = Address::parse)]
-    address: Address,
-    #[command(flatten)]
-    source: SourceArguments,
-    #[command(flatten)]
-    selection: SelectionArguments,
-    /// Restore the mail into this existing account
-    #[arg(long, value_name = "ADDRESS", value_parser = Address::parse)]
-    into: Option<Address>,
-    /// Restore a copy of the mailboxes under this folder, separate from existing mail
-    #[arg(long = "into-mailbox", alias = "into-folder", value_name = "MAILBOX", value_parser = parse_new_mailbox)]
-    into_folder: Option<MailboxName>,
-    /// Show what is missing without restoring it
-    #[arg(long)]
-    dry_run: bool,
-}
-
-/// Parses the name of a mailbox that the restore creates.
-fn parse_new_mailbox(text: &str) -> Result<MailboxName, String> {
-    let name = MailboxName::parse(text).map_err(|error| error.to_string())?;
-    match is_reserved_name(&name) {
-        true => Err(RESERVED_NAME_TEXT.to_owned()),
-        false => Ok(name),
-    }
-}
-
-/// Runs `mailrook restore account`.
-pub(super) fn run_account(arguments: &AccountArguments, context: &Context) -> Result<(), CliError> {
-    let (source, selection) = arguments.selection.open(&arguments.source, context)?;
-    let result = DirectoryState::salvage(&source, |directory| {
-        let mut losses = Losses::default();
-        directory.report(&mut losses)?;
-        let restore = AccountRestore {
-            source: &source,
-            directory,
-            live: &LiveDirectory::load(context)?,
-            selection: &selection,
-            into_folder: arguments.into_folder.as_ref(),
-            dry_run: arguments.dry_run,
-            context,
-            monitor: None,
-        };
-        let names = CurrentNames::load(directory, restore.live)?;
-        let record = names.record(restore.find_record(arguments, &names)?);
-        let destination = restore.destination(&record, arguments.into.as_ref())?;
-        let mut report = restore.run(&record, destination.as_ref())?;
-        if arguments.into.is_none() {
-            let routes =
-                by_account(&names.routes(directory)?).remove(&record.address.to_lowercase());
-            let routes = routes.unwrap_or_default();
-            restore.restore_routes(&routes, &record, destination.as_ref(), &mut report)?;
-            let mut subjects = vec![PolicySubject::Account(record.id)];
-            if destination.is_none() {
-                subjects.extend(removed_aliases(&routes, restore.live));
-            }
-            let policies = restore_policies(&restore, &record.address, &subjects, |_| true)?;
-            report.notes.extend(policies.notes);
-            report.losses.extend(policies.losses);
-        }
-        let addresses = [&record.address, &arguments.address].map(Address::to_lowercase);
-        for (address, loss) in directory.removals_since(selection.deleted_since) {
-            if addresses.contains(&names.address(&address)) {
-                report.losses.push(loss);
-            }
-        }
-        losses.add_all(&record.address, &report.losses);
-        source.warn_if_short(context);
-        report.print(&source, &losses, context);
-        losses.check(report.restored(), arguments.dry_run)?;
-        match destination {
-            Some(destination) if report.missing() == 0 && !report.creates => {
-                let is_at_end = arguments.source.at.is_none();
-                restore.check_empty_result(&record, &destination, &report, is_at_end)
-            }
-            _ => Ok(()),
-        }
-    });
-    source.warn_of_damage(context);
-    result
-}
-
 /// Settings for restoring one or more accounts.
 #[derive(Clone, Copy)]
 pub(super) struct AccountRestore<'a> {
@@ -132,20 +44,54 @@ pub(super) struct AccountRestore<'a> {
     pub(super) selection: &'a Selection,
     pub(super) into_folder: Option<&'a MailboxName>,
     pub(super) dry_run: bool,
-    pub(super) context: &'a Context,
-    /// Receiver of progress reports; set only if the restore runs inside a server.
+    pub(super) server: &'a AdminConnection,
+    pub(super) observer: &'a dyn RestoreObserver,
+    /// Holder of the lease; set only if the restore runs inside a server.
     pub(super) monitor: Option<&'a RestoreMonitor>,
 }
 
 impl AccountRestore<'_> {
+    /// Restores the account that has or had `address`, or only its contents `into` another one.
+    pub(super) fn restore_address(
+        &self,
+        address: &Address,
+        into: Option<&Address>,
+    ) -> Result<(AccountRecord, AccountReport), RestoreError> {
+        let directory = self.directory;
+        let names = CurrentNames::load(directory, self.live)?;
+        let record = names.record(self.find_record(address, into, &names)?);
+        let destination = self.destination(&record, into)?;
+        let mut report = self.run(&record, destination.as_ref())?;
+        if into.is_none() {
+            let routes =
+                by_account(&names.routes(directory)?).remove(&record.address.to_lowercase());
+            let routes = routes.unwrap_or_default();
+            self.restore_routes(&routes, &record, destination.as_ref(), &mut report)?;
+            let mut subjects = vec![PolicySubject::Account(record.id)];
+            if destination.is_none() {
+                subjects.extend(removed_aliases(&routes, self.live));
+            }
+            let policies = restore_policies(self, &record.address, &subjects, |_| true)?;
+            report.notes.extend(policies.notes);
+            report.losses.extend(policies.losses);
+        }
+        let addresses = [&record.address, address].map(Address::to_lowercase);
+        for (address, loss) in directory.removals_since(self.selection.deleted_since) {
+            if addresses.contains(&names.address(&address)) {
+                report.losses.push(loss);
+            }
+        }
+        Ok((record, report))
+    }
+
     /// Finds the account in the backup. If the address has a live account, searches by id, because
     /// the account may have been renamed.
     fn find_record(
         &self,
-        arguments: &AccountArguments,
+        address: &Address,
+        into: Option<&Address>,
         names: &CurrentNames,
-    ) -> Result<AccountRecord, CliError> {
-        let address = &arguments.address;
+    ) -> Result<AccountRecord, RestoreError> {
         let by_address = names.find_account(self.directory, address)?;
         let by_id = match self.live.account(address) {
             Some(live) => {
@@ -154,7 +100,7 @@ impl AccountRestore<'_> {
             }
             None => None,
         };
-        let record = match arguments.into {
+        let record = match into {
             Some(_) => by_address.or(by_id),
             None => by_id.or(by_address),
         };
@@ -170,13 +116,13 @@ impl AccountRestore<'_> {
         &self,
         record: &AccountRecord,
         into: Option<&Address>,
-    ) -> Result<Option<Address>, CliError> {
+    ) -> Result<Option<Address>, RestoreError> {
         let Some(into) = into else {
-            return self.live.locate(record, self.context);
+            return self.live.locate(record, self.server);
         };
         match self.live.account(into) {
             Some(account) => Ok(Some(account.user.clone())),
-            None => Err(CliError::Refused(format!(
+            None => Err(RestoreError::Refused(format!(
                 "there is no account {into}: add it with `mailrook account add {into}`"
             ))),
         }
@@ -187,9 +133,9 @@ impl AccountRestore<'_> {
         &self,
         record: &AccountRecord,
         destination: Option<&Address>,
-    ) -> Result<AccountReport, CliError> {
-        let progress = Progress::new(self.context).or_monitor(self.monitor);
-        progress.show(&format!("{}: reading the backup", record.address));
+    ) -> Result<AccountReport, RestoreError> {
+        self.observer
+            .progress(&format!("{}: reading the backup", record.address));
         let (place, since) = ((record.shard, record.id), self.selection.deleted_since);
         AccountState::salvage(self.source, place, since, |state| {
             let had = self.selection.candidates(state)?;
@@ -199,7 +145,7 @@ impl AccountRestore<'_> {
                 && state.replay.problems.is_empty()
                 && !names.iter().any(|name| self.selection.takes_folder(name))
             {
-                return Err(CliError::Refused(format!(
+                return Err(RestoreError::Refused(format!(
                     "{} had no mailbox {folder:?} {}; it had: {}",
                     record.address,
                     self.source.target_time_text(),
@@ -210,8 +156,8 @@ impl AccountRestore<'_> {
             let shares = PastShares::load(self, record, address)?;
             let is_staged = destination.is_none() && !self.dry_run;
             let mut target = match is_staged {
-                true => LiveAccount::stage(self.directory, self.live, record, self.context)?,
-                false => LiveAccount::new(address.clone(), self.context),
+                true => LiveAccount::stage(self.directory, self.live, record, self.server)?,
+                false => LiveAccount::new(address.clone(), self.server),
             };
             target.monitor = self.monitor;
             let mut present = match destination {
@@ -248,7 +194,6 @@ impl AccountRestore<'_> {
                 shares,
                 target: &mut target,
                 is_staged,
-                progress: &progress,
                 report: &mut report,
             };
             let mut result = transfer.run(&had, present);
@@ -262,9 +207,9 @@ impl AccountRestore<'_> {
             let (user, is_new) = (&target.address, destination.is_none());
             result = result.and_then(|()| restore_contacts(self, state, user, is_new, &mut report));
             if is_staged {
-                result = result.and_then(|()| target.publish(record));
+                result = result.and_then(|()| target.publish(record, self.observer));
                 if result.is_err() && target.remove().is_err() {
-                    self.context.output.warn(&format!(
+                    self.observer.warn(&format!(
                         "the partly restored account {} may remain: the next restore of {address} replaces it",
                         target.address
                     ));
@@ -282,7 +227,7 @@ impl AccountRestore<'_> {
         record: &AccountRecord,
         destination: Option<&Address>,
         report: &mut AccountReport,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), RestoreError> {
         // Routes follow a renamed account.
         if destination.is_some_and(|address| *address != record.address) {
             return Ok(());
@@ -295,7 +240,7 @@ impl AccountRestore<'_> {
             } else if self.dry_run {
                 report.notes.push(format!("Missing: {route}."));
             } else {
-                match route.add(self.context)? {
+                match route.add(self.server)? {
                     RouteOutcome::Added => report.notes.push(format!("Restored: {route}.")),
                     RouteOutcome::Refused(refusal) => report.losses.push(refusal),
                 }
@@ -306,13 +251,15 @@ impl AccountRestore<'_> {
 
     /// Fails if a restore found nothing to restore, in cases where the user probably chose the
     /// wrong options.
-    fn check_empty_result(
+    pub(super) fn check_empty_result(
         &self,
         record: &AccountRecord,
-        destination: &Address,
         report: &AccountReport,
         is_at_end: bool,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), RestoreError> {
+        if report.missing() > 0 || report.creates {
+            return Ok(());
+        }
         if is_at_end && self.selection.deleted_since.is_none() {
             // The latest recovery point includes the deletion that the restore is meant to undo.
             let selection = Selection {
@@ -324,9 +271,9 @@ impl AccountRestore<'_> {
                 dry_run: true,
                 ..*self
             };
-            let deleted = search.run(record, Some(destination))?;
+            let deleted = search.run(record, Some(&report.address))?;
             if let (count @ 1.., Some(first)) = (deleted.missing(), deleted.first_deletion) {
-                return Err(CliError::Refused(format!(
+                return Err(RestoreError::Refused(format!(
                     "nothing was restored, because the latest recovery point includes the \
                      deletion of {}. To undo the deletion, add --deleted-since {}",
                     counted(count as u64, "message", "messages"),
@@ -335,24 +282,12 @@ impl AccountRestore<'_> {
             }
         }
         match report.selected {
-            0 => Err(CliError::Refused(format!(
+            0 => Err(RestoreError::Refused(format!(
                 "nothing was restored: {} had no matching message {}. Try another --at, or --deleted-since",
                 record.address,
                 self.source.target_time_text()
             ))),
             _ => Ok(()),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn into_mailbox_refuses_the_shared_namespace() {
-        assert!(parse_new_mailbox("Restored/Other Users").is_ok());
-        let refused = parse_new_mailbox("Other Users/bob@example.org");
-        assert_eq!(refused, Err(RESERVED_NAME_TEXT.to_owned()));
     }
 }

@@ -2,7 +2,6 @@
 
 use std::ops::ControlFlow;
 
-use mailrook_admin_cli::CliError;
 use mailrook_cluster::{ImportPosition, ImportedEntry};
 use mailrook_kv::{ApplyError, KvError, StateMachine, StateView};
 use mailrook_mailbox::{AccountReplay, ShardStateMachine, begin_partial_replay};
@@ -14,6 +13,7 @@ use mailrook_types::{AccountId, ShardId, Timestamp};
 
 use super::{
     deletions::Deletions,
+    error::RestoreError,
     log_replay::{LogGap, decode, is_addition, visit_additions, visit_until_gap},
     moving_account::LastMove,
     offline_commands::{self, OfflineOperations},
@@ -37,7 +37,7 @@ pub(super) fn replay_account(
     view: &mut StateView<'_>,
     (shard, account): (ShardId, AccountId),
     deleted_since: Option<Timestamp>,
-) -> Result<ReplayOutcome, CliError> {
+) -> Result<ReplayOutcome, RestoreError> {
     let start = source.position(shard)?;
     let mut selection = AccountReplay::new(account);
     let (mut concerned, mut last_index) = (false, start.index);
@@ -100,7 +100,7 @@ impl Replay<'_> {
         &mut self,
         view: &mut StateView<'_>,
         entry: &ImportedEntry,
-    ) -> Result<ControlFlow<()>, CliError> {
+    ) -> Result<ControlFlow<()>, RestoreError> {
         if entry.index > self.last_index {
             return Ok(ControlFlow::Break(()));
         }
@@ -125,7 +125,7 @@ impl Replay<'_> {
         view: &mut StateView<'_>,
         command: &ShardCommand,
         encoded: &[u8],
-    ) -> Result<(), CliError> {
+    ) -> Result<(), RestoreError> {
         let time = Timestamp(self.position.time_ms);
         let mut damage = None;
         match offline_commands::execute(&*view, time.0, encoded) {
@@ -169,7 +169,7 @@ impl Replay<'_> {
     }
 
     /// Switches to replaying only commands that add data, after a gap in the log.
-    fn enter_gap(&mut self, view: &mut StateView<'_>, gap: &LogGap) -> Result<(), CliError> {
+    fn enter_gap(&mut self, view: &mut StateView<'_>, gap: &LogGap) -> Result<(), RestoreError> {
         if std::mem::replace(&mut self.adds_only, true) {
             return Ok(());
         }

@@ -1,11 +1,7 @@
-//! Report on the restore of one account, as text and JSON.
+//! Report on the restore of one account.
 
-use mailrook_admin_cli::{Context, table};
 use mailrook_types::{Address, Timestamp};
 use serde::Serialize;
-use serde_json::json;
-
-use super::{losses::Losses, repository::RepositorySource};
 
 /// Result of restoring one mailbox.
 #[derive(Default, Serialize)]
@@ -50,81 +46,5 @@ impl AccountReport {
     /// Number of messages that were restored, or would be without `--dry-run`.
     pub(super) fn restored(&self) -> usize {
         self.mailboxes.iter().map(|of| of.missing - of.lost).sum()
-    }
-
-    /// Prints the account's report. Includes the command's `losses` if only one account was
-    /// restored.
-    pub(super) fn print(&self, source: &RepositorySource, losses: &Losses, context: &Context) {
-        let notes = Vec::from_iter(self.notes.iter().chain(&self.share_notes));
-        let reply = json!({
-            "user": self.address,
-            "dry_run": self.dry_run,
-            "moment": source.target_time().rfc3339(),
-            "missing": self.missing(),
-            "mailboxes": self.mailboxes,
-            "notes": notes,
-            "not_restored": losses,
-        });
-        context.output.print(&reply, || {
-            let notes: String = notes.iter().map(|note| format!("{note}\n")).collect();
-            format!(
-                "Compared with the account as it was {}:\n{}\n{}\n{notes}{}",
-                source.target_time_text(),
-                self.table(),
-                self.summary(),
-                losses.text()
-            )
-        });
-    }
-
-    fn table(&self) -> String {
-        let heads: &[&str] = match self.dry_run {
-            true => &["MAILBOX", "HAD", "MOVED SINCE", "MISSING"],
-            false => &["MAILBOX", "HAD", "MOVED SINCE", "RESTORED", "WITH OLD UID"],
-        };
-        let row = |of: &MailboxResult| {
-            let restored = of.missing - of.lost;
-            let counts = [
-                of.had,
-                of.moved,
-                restored,
-                restored.saturating_sub(of.renumbered),
-            ];
-            let cells =
-                std::iter::once(of.name.clone()).chain(counts.map(|count| count.to_string()));
-            cells.take(heads.len()).collect()
-        };
-        let rows: Vec<Vec<String>> = self.mailboxes.iter().map(row).collect();
-        table(heads, &rows, "There were no mailboxes.")
-    }
-
-    fn summary(&self) -> String {
-        let address = &self.address;
-        let renumbered: usize = self.mailboxes.iter().map(|of| of.renumbered).sum();
-        match (self.dry_run, self.restored(), renumbered) {
-            (_, 0, _) if self.selected == 0 || !self.losses.is_empty() => {
-                format!("No messages to restore to {address}.")
-            }
-            (_, 0, _) => format!(
-                "No messages to restore: none of these are missing from {address}. Mail that was \
-                 deleted earlier is not included: to restore it, specify an earlier --at or \
-                 --deleted-since."
-            ),
-            (true, count, _) => format!(
-                "{address} lacks {count} of these messages. Run without --dry-run to restore \
-                 them; existing mail is not changed."
-            ),
-            (false, 1, 0) => format!("1 message was restored to {address}, with its old UID."),
-            (false, 1, _) => format!(
-                "1 message was restored to {address}, with a new UID: mail clients will download it again."
-            ),
-            (false, count, 0) => {
-                format!("{count} messages were restored to {address}, with their old UIDs.")
-            }
-            (false, count, new) => format!(
-                "{count} messages were restored to {address}, {new} of them with new UIDs: mail \
-                 clients will download those again."
-            ),
-        }
     }
 }

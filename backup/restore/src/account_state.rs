@@ -5,7 +5,6 @@ use std::{
     ops::ControlFlow,
 };
 
-use mailrook_admin_cli::{CliError, one_line};
 use mailrook_backup::timeline_of;
 use mailrook_kv::{KvError, ReadView, StateMachine, WriteOverlay};
 use mailrook_mailbox::{
@@ -33,9 +32,9 @@ use mailrook_types::{
 
 use super::{
     account_replay::{ReplayOutcome, replay_account},
-    backup_command::refused,
     batch::BATCH_MESSAGES,
     comparison::MessageMark,
+    error::{RestoreError, damaged},
     log_replay::{LogGap, visit_until_gap},
     losses::Losses,
     removed_accounts::RemovedAccount,
@@ -83,11 +82,11 @@ impl<'a> DirectoryState<'a> {
     /// damage.
     pub(super) fn with<T>(
         source: &dyn GroupSource,
-        read: impl FnOnce(&DirectoryState<'_>) -> Result<T, CliError>,
-    ) -> Result<T, CliError> {
+        read: impl FnOnce(&DirectoryState<'_>) -> Result<T, RestoreError>,
+    ) -> Result<T, RestoreError> {
         let records = LoadedRecords::load(source, ShardId::META, &[])?;
         DirectoryState::build(source, records, |directory| match &directory.gap {
-            Some(gap) => Err(CliError::Refused(gap.cause.clone())),
+            Some(gap) => Err(RestoreError::Damaged(gap.cause.clone())),
             None => read(directory),
         })
     }
@@ -96,8 +95,8 @@ impl<'a> DirectoryState<'a> {
     /// lost parts.
     pub(super) fn salvage<T>(
         source: &dyn GroupSource,
-        read: impl FnOnce(&DirectoryState<'_>) -> Result<T, CliError>,
-    ) -> Result<T, CliError> {
+        read: impl FnOnce(&DirectoryState<'_>) -> Result<T, RestoreError>,
+    ) -> Result<T, RestoreError> {
         let (records, older) = newest_readable(source, |source| {
             LoadedRecords::load(source, ShardId::META, &[])
         })?;
@@ -107,8 +106,8 @@ impl<'a> DirectoryState<'a> {
     fn build<T>(
         source: &dyn GroupSource,
         records: LoadedRecords,
-        read: impl FnOnce(&DirectoryState<'_>) -> Result<T, CliError>,
-    ) -> Result<T, CliError> {
+        read: impl FnOnce(&DirectoryState<'_>) -> Result<T, RestoreError>,
+    ) -> Result<T, RestoreError> {
         let base = BackupView::new(source, records);
         let mut view = WriteOverlay::new(&base as &dyn ReadView);
         let position = source.position(ShardId::META)?;
@@ -153,14 +152,14 @@ impl<'a> DirectoryState<'a> {
     }
 
     /// Adds the lost parts of the account directory to `losses`. Fails if it is lost entirely.
-    pub(super) fn report(&self, losses: &mut Losses) -> Result<(), CliError> {
+    pub(super) fn report(&self, losses: &mut Losses) -> Result<(), RestoreError> {
         self.gap
             .as_ref()
             .map_or(Ok(()), |gap| gap.report_for_directory(losses))
     }
 
     /// Error for an address without an account, with the time of its removal if that is known.
-    pub(super) fn no_account(&self, address: &Address, target_time: &str) -> CliError {
+    pub(super) fn no_account(&self, address: &Address, target_time: &str) -> RestoreError {
         let wanted = address.to_lowercase();
         let removed = match self.removed_accounts(&|other| *other == wanted, 1) {
             Ok(removed) => removed,
@@ -180,13 +179,13 @@ impl<'a> DirectoryState<'a> {
             advice += ". If `cluster recover` lost the account, use the end of the abandoned \
                        timeline instead: see `mailrook backup list`";
         }
-        CliError::Refused(format!(
+        RestoreError::Failed(format!(
             "there was no account {address} {target_time}: {advice}"
         ))
     }
 
     /// Returns all accounts in the backed-up directory.
-    pub(super) fn accounts(&self) -> Result<Vec<AccountRecord>, CliError> {
+    pub(super) fn accounts(&self) -> Result<Vec<AccountRecord>, RestoreError> {
         self.list(meta_list::accounts(None))
     }
 
@@ -194,22 +193,22 @@ impl<'a> DirectoryState<'a> {
     pub(super) fn account(
         &self,
         address: &Address,
-    ) -> Result<Option<Box<AccountRecord>>, CliError> {
+    ) -> Result<Option<Box<AccountRecord>>, RestoreError> {
         self.read(meta_query::account(address.clone()))
     }
 
     /// Runs a query against the directory.
-    pub(super) fn read<T>(&self, call: MetaQueryCall<T>) -> Result<T, CliError> {
+    pub(super) fn read<T>(&self, call: MetaQueryCall<T>) -> Result<T, RestoreError> {
         Ok(call.decoder.decode(self.ask(&call.request)?)?)
     }
 
     /// Reads all records of a list.
-    pub(super) fn list<T>(&self, listing: Listing<T>) -> Result<Vec<T>, CliError> {
+    pub(super) fn list<T>(&self, listing: Listing<T>) -> Result<Vec<T>, RestoreError> {
         listing.read_all(|query| self.ask(query))
     }
 
-    fn ask(&self, query: &MetaQuery) -> Result<MetaAnswer, CliError> {
-        answer_query(self.view, i64::MAX, query).map_err(refused)
+    fn ask(&self, query: &MetaQuery) -> Result<MetaAnswer, RestoreError> {
+        answer_query(self.view, i64::MAX, query).map_err(damaged)
     }
 }
 
@@ -226,7 +225,7 @@ pub(super) struct PastMailbox {
 
 /// Callback for a message and its stored form, which is `None` if the body is lost.
 pub(super) type StoredMessageVisitor<'a> =
-    &'a mut dyn FnMut(&PastMessage, Option<NewMessage>) -> Result<ControlFlow<()>, CliError>;
+    &'a mut dyn FnMut(&PastMessage, Option<NewMessage>) -> Result<ControlFlow<()>, RestoreError>;
 
 /// A message as of the restore's point in time.
 #[derive(Clone)]
@@ -266,8 +265,8 @@ impl PastMessage {
             mailbox.name,
             self.entry.uid,
             self.entry.internal_date.rfc3339(),
-            one_line(&from, TEXT_CHARS_MAX),
-            one_line(&subject, TEXT_CHARS_MAX)
+            abbreviated(&from),
+            abbreviated(&subject)
         )
     }
 
@@ -285,6 +284,13 @@ impl PastMessage {
         text.extend(envelope.subject.map(|text| decode_header(&text)));
         let text = text.join("\n").to_lowercase();
         words.iter().all(|word| text.contains(word))
+    }
+}
+
+fn abbreviated(text: &str) -> String {
+    match text.char_indices().nth(TEXT_CHARS_MAX) {
+        Some((cut, _)) => format!("{}…", &text[..cut]),
+        None => text.to_owned(),
     }
 }
 
@@ -325,16 +331,17 @@ impl<'a> AccountState<'a> {
     pub(super) fn with<T>(
         source: &dyn GroupSource,
         record: &AccountRecord,
-        read: impl FnOnce(&AccountState<'_>) -> Result<T, CliError>,
-    ) -> Result<T, CliError> {
+        read: impl FnOnce(&AccountState<'_>) -> Result<T, RestoreError>,
+    ) -> Result<T, RestoreError> {
         let records = LoadedRecords::load(source, record.shard, &account_keys(record.id))?;
         let place = (record.shard, record.id);
         AccountState::build(source, records, place, None, |state| {
             state.follow_move(source, record.shard, None, |state| {
                 match state.replay.problems.first() {
-                    Some(problem) => {
-                        Err(CliError::Refused(format!("{}: {problem}", record.address)))
-                    }
+                    Some(problem) => Err(RestoreError::Damaged(format!(
+                        "{}: {problem}",
+                        record.address
+                    ))),
                     None => read(state),
                 }
             })
@@ -347,8 +354,8 @@ impl<'a> AccountState<'a> {
         source: &dyn GroupSource,
         (shard, account): (ShardId, AccountId),
         deleted_since: Option<Timestamp>,
-        read: impl FnOnce(&AccountState<'_>) -> Result<T, CliError>,
-    ) -> Result<T, CliError> {
+        read: impl FnOnce(&AccountState<'_>) -> Result<T, RestoreError>,
+    ) -> Result<T, RestoreError> {
         AccountState::salvage_on_shard(source, (shard, account), deleted_since, |state| {
             state.follow_move(source, shard, deleted_since, read)
         })
@@ -361,8 +368,8 @@ impl<'a> AccountState<'a> {
         source: &dyn GroupSource,
         shard: ShardId,
         deleted_since: Option<Timestamp>,
-        read: impl FnOnce(&AccountState<'_>) -> Result<T, CliError>,
-    ) -> Result<T, CliError> {
+        read: impl FnOnce(&AccountState<'_>) -> Result<T, RestoreError>,
+    ) -> Result<T, RestoreError> {
         if self.replay.last_move.is_served() {
             return read(&self);
         }
@@ -391,8 +398,8 @@ impl<'a> AccountState<'a> {
         source: &dyn GroupSource,
         (shard, account): (ShardId, AccountId),
         deleted_since: Option<Timestamp>,
-        read: impl FnOnce(AccountState<'_>) -> Result<T, CliError>,
-    ) -> Result<T, CliError> {
+        read: impl FnOnce(AccountState<'_>) -> Result<T, RestoreError>,
+    ) -> Result<T, RestoreError> {
         let prefix = account_keys(account);
         let (records, older) =
             newest_readable(source, |source| LoadedRecords::load(source, shard, &prefix))?;
@@ -405,8 +412,8 @@ impl<'a> AccountState<'a> {
         records: LoadedRecords,
         (shard, account): (ShardId, AccountId),
         deleted_since: Option<Timestamp>,
-        read: impl FnOnce(AccountState<'_>) -> Result<T, CliError>,
-    ) -> Result<T, CliError> {
+        read: impl FnOnce(AccountState<'_>) -> Result<T, RestoreError>,
+    ) -> Result<T, RestoreError> {
         let base = BackupView::new(source, records);
         let mut view = WriteOverlay::new(&base as &dyn ReadView);
         let replay = replay_account(source, &base, &mut view, (shard, account), deleted_since)?;
@@ -418,27 +425,27 @@ impl<'a> AccountState<'a> {
         })
     }
 
-    fn explain(&self, error: KvError) -> CliError {
+    fn explain(&self, error: KvError) -> RestoreError {
         match self.base {
             Some(base) => base.explain(error),
-            None => CliError::Refused(error.to_string()),
+            None => RestoreError::Damaged(error.to_string()),
         }
     }
 
-    fn read<T>(&self, call: ShardQueryCall<T>) -> Result<T, CliError> {
+    fn read<T>(&self, call: ShardQueryCall<T>) -> Result<T, RestoreError> {
         Ok(call.decoder.decode(self.ask(&call.request)?)?)
     }
 
     /// Runs a query about a mailbox that must exist.
-    fn read_mailbox<T>(&self, call: ShardQueryCall<Option<T>>) -> Result<T, CliError> {
+    fn read_mailbox<T>(&self, call: ShardQueryCall<Option<T>>) -> Result<T, RestoreError> {
         self.read(call)?
-            .ok_or_else(|| refused("a mailbox is missing from the backup"))
+            .ok_or_else(|| damaged("a mailbox is missing from the backup"))
     }
 
-    fn ask(&self, query: &ShardQuery) -> Result<ShardAnswer, CliError> {
+    fn ask(&self, query: &ShardQuery) -> Result<ShardAnswer, RestoreError> {
         let answer: Result<ShardAnswer, KvError> = execute_query(self.view, 0, query);
         match answer.map_err(|error| self.explain(error))? {
-            ShardAnswer::AccountNotHere => Err(CliError::Refused(
+            ShardAnswer::AccountNotHere => Err(RestoreError::Damaged(
                 "the backup lacks part of the account's move to another shard: choose a time \
                  before the move"
                     .to_owned(),
@@ -449,13 +456,13 @@ impl<'a> AccountState<'a> {
 
     /// Compares the account's records with the digests that its shard recorded, and returns the
     /// differences.
-    pub(super) fn check(&self) -> Result<Vec<String>, CliError> {
+    pub(super) fn check(&self) -> Result<Vec<String>, RestoreError> {
         let checked = check_account_digests(self.view, self.account);
         checked.map_err(|error| self.explain(error))
     }
 
     /// All mailboxes. An account that was never used has none.
-    pub(super) fn mailboxes(&self) -> Result<MailboxList, CliError> {
+    pub(super) fn mailboxes(&self) -> Result<MailboxList, RestoreError> {
         Ok(self
             .read(shard_query::mailboxes(self.account))?
             .unwrap_or_default())
@@ -463,19 +470,19 @@ impl<'a> AccountState<'a> {
 
     /// Returns the account's Sieve scripts with their texts, and its vacation and forwarding
     /// settings.
-    pub(super) fn sieve(&self) -> Result<SieveSnapshot, CliError> {
+    pub(super) fn sieve(&self) -> Result<SieveSnapshot, RestoreError> {
         let sieve = self.read(shard_query::sieve(self.account, ScriptSelection::All))?;
         Ok(*sieve.unwrap_or_default())
     }
 
     /// Fencing token of the account's last migration, if it had one.
-    pub(super) fn migration_token(&self) -> Result<Option<u64>, CliError> {
+    pub(super) fn migration_token(&self) -> Result<Option<u64>, RestoreError> {
         let fence = self.read(adoption_query::fence(self.account))?;
         Ok(fence.flatten().map(|fence| fence.token))
     }
 
     /// One page of the account's contact cards.
-    pub(super) fn contacts(&self, query: ContactsQuery) -> Result<ContactsPage, CliError> {
+    pub(super) fn contacts(&self, query: ContactsQuery) -> Result<ContactsPage, RestoreError> {
         Ok(self
             .read(shard_query::contacts(self.account, query))?
             .unwrap_or_default())
@@ -486,8 +493,8 @@ impl<'a> AccountState<'a> {
     pub(super) fn visit_uidls(
         &self,
         mailbox: MailboxId,
-        visit: &mut dyn FnMut(&[StoredUidl]) -> Result<(), CliError>,
-    ) -> Result<(), CliError> {
+        visit: &mut dyn FnMut(&[StoredUidl]) -> Result<(), RestoreError>,
+    ) -> Result<(), RestoreError> {
         // Not a `Listing`, which pages only the directory.
         let (account, mut after) = (self.account, None);
         loop {
@@ -501,7 +508,7 @@ impl<'a> AccountState<'a> {
     }
 
     /// All mailboxes with their messages.
-    pub(super) fn contents(&self) -> Result<Vec<PastMailbox>, CliError> {
+    pub(super) fn contents(&self) -> Result<Vec<PastMailbox>, RestoreError> {
         let list = self.mailboxes()?;
         let read = |info: MailboxInfo| {
             Ok(PastMailbox {
@@ -515,7 +522,7 @@ impl<'a> AccountState<'a> {
     }
 
     /// ACL of a mailbox.
-    pub(super) fn acl(&self, mailbox: MailboxId) -> Result<Vec<AclEntry>, CliError> {
+    pub(super) fn acl(&self, mailbox: MailboxId) -> Result<Vec<AclEntry>, RestoreError> {
         self.read_mailbox(shard_query::access_list(
             self.account,
             MailboxRef::Id(mailbox),
@@ -523,12 +530,12 @@ impl<'a> AccountState<'a> {
     }
 
     /// UIDs in a mailbox.
-    pub(super) fn uids(&self, mailbox: MailboxId) -> Result<UidSet, CliError> {
+    pub(super) fn uids(&self, mailbox: MailboxId) -> Result<UidSet, RestoreError> {
         self.read_mailbox(shard_query::uids(self.account, mailbox))
     }
 
     /// Messages of a mailbox, ascending by UID.
-    pub(super) fn messages(&self, mailbox: &MailboxInfo) -> Result<Vec<PastMessage>, CliError> {
+    pub(super) fn messages(&self, mailbox: &MailboxInfo) -> Result<Vec<PastMessage>, RestoreError> {
         self.messages_in(mailbox, UidSet::from_range(Uid::MIN..=Uid::MAX))
     }
 
@@ -537,7 +544,7 @@ impl<'a> AccountState<'a> {
         &self,
         mailbox: &MailboxInfo,
         mut wanted: UidSet,
-    ) -> Result<Vec<PastMessage>, CliError> {
+    ) -> Result<Vec<PastMessage>, RestoreError> {
         let mut messages = Vec::new();
         while !wanted.is_empty() {
             let entries = self.index(mailbox.status.id, wanted.clone())?;
@@ -561,17 +568,25 @@ impl<'a> AccountState<'a> {
         Ok(messages)
     }
 
-    fn index(&self, mailbox: MailboxId, uids: UidSet) -> Result<Vec<MessageIndexEntry>, CliError> {
+    fn index(
+        &self,
+        mailbox: MailboxId,
+        uids: UidSet,
+    ) -> Result<Vec<MessageIndexEntry>, RestoreError> {
         self.read_mailbox(shard_query::index(self.account, mailbox, uids, PAGE))
     }
 
-    fn details(&self, mailbox: MailboxId, uids: UidSet) -> Result<Vec<MessageDetail>, CliError> {
+    fn details(
+        &self,
+        mailbox: MailboxId,
+        uids: UidSet,
+    ) -> Result<Vec<MessageDetail>, RestoreError> {
         self.read_mailbox(shard_query::details(self.account, mailbox, uids, PAGE))
     }
 
     /// Prefetches the bodies of the first `messages`, a few megabytes at a time, and returns how
     /// many were read.
-    pub(super) fn read_ahead(&self, messages: &[&PastMessage]) -> Result<usize, CliError> {
+    pub(super) fn read_ahead(&self, messages: &[&PastMessage]) -> Result<usize, RestoreError> {
         self.read_ahead_up_to(messages, READ_AHEAD_BYTES)
     }
 
@@ -581,7 +596,7 @@ impl<'a> AccountState<'a> {
         &self,
         messages: &[&PastMessage],
         bytes_max: u64,
-    ) -> Result<usize, CliError> {
+    ) -> Result<usize, RestoreError> {
         let mut bytes = 0;
         let fits = |message: &&&PastMessage| {
             bytes += message.body_bytes();
@@ -614,7 +629,7 @@ impl<'a> AccountState<'a> {
         mailbox: MailboxId,
         mut messages: &[&PastMessage],
         visit: StoredMessageVisitor<'_>,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), RestoreError> {
         let mut window = FIRST_READ_AHEAD_BYTES;
         while !messages.is_empty() {
             let (now, later) = messages.split_at(self.read_ahead_up_to(messages, window)?);
@@ -651,7 +666,7 @@ impl<'a> AccountState<'a> {
         &self,
         mailbox: MailboxId,
         messages: &[&PastMessage],
-    ) -> Result<BTreeMap<Uid, Vec<u8>>, CliError> {
+    ) -> Result<BTreeMap<Uid, Vec<u8>>, RestoreError> {
         let mut uids: UidSet = messages.iter().map(|message| message.entry.uid).collect();
         let mut signatures = BTreeMap::new();
         while !uids.is_empty() {
@@ -668,20 +683,20 @@ impl<'a> AccountState<'a> {
     }
 
     /// A message's shared body, without the per-delivery header fields.
-    pub(super) fn body(&self, message: &PastMessage) -> Result<Vec<u8>, CliError> {
+    pub(super) fn body(&self, message: &PastMessage) -> Result<Vec<u8>, RestoreError> {
         let chunks = self.body_chunks(message)?.ok_or_else(|| {
-            CliError::Refused(format!(
+            RestoreError::Damaged(format!(
                 "a message body is missing from the backup ({}): run `mailrook backup verify` to \
                  see what else is missing",
                 message.detail.hash
             ))
         })?;
         let body = copy_body_range(chunks, 0, 0, message.detail.body_size);
-        body.map_err(|error: StoreError| CliError::Refused(error.to_string()))
+        body.map_err(|error: StoreError| RestoreError::Damaged(error.to_string()))
     }
 
     /// Chunks of a body; `None` if one of them is missing or damaged.
-    fn body_chunks(&self, message: &PastMessage) -> Result<Option<Vec<BodyChunk>>, CliError> {
+    fn body_chunks(&self, message: &PastMessage) -> Result<Option<Vec<BodyChunk>>, RestoreError> {
         let count = message.detail.body_size.div_ceil(BodyChunk::RAW_LEN as u32);
         let call = shard_query::chunks(message.detail.hash, 0, count);
         match execute_query(self.view, 0, &call.request) {

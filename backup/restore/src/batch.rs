@@ -3,9 +3,10 @@
 use std::sync::mpsc;
 
 use mailrook_admin_api::{RestoreBatch, restore_calls};
-use mailrook_admin_cli::{CliError, Context};
 use mailrook_store_api::shard::{AppendBatch, BodySource, MailboxRef, NewMessage};
 use mailrook_types::{Address, MailboxName, SystemFlags, Uid, UidSet};
+
+use super::{admin_connection::AdminConnection, error::RestoreError};
 
 /// Maximum stored size of the messages in one request, unless a single message is larger. The
 /// buffers of both sides must stay below 8 MiB, the size from which jemalloc stops reusing
@@ -68,10 +69,10 @@ impl MessageBatch {
     }
 
     /// Encodes the batch for sending. Runs while the previous batch is in flight.
-    pub(super) fn encode(self) -> Result<EncodedBatch, CliError> {
+    pub(super) fn encode(self) -> Result<EncodedBatch, RestoreError> {
         let head = self.head;
         let mailbox = MailboxName::parse(&head.mailbox)
-            .map_err(|error| CliError::Refused(format!("{:?}: {error}", head.mailbox)))?;
+            .map_err(|error| RestoreError::Refused(format!("{:?}: {error}", head.mailbox)))?;
         let messages = AppendBatch {
             mailbox: MailboxRef::Name(mailbox),
             messages: self.messages,
@@ -97,12 +98,12 @@ impl EncodedBatch {
     }
 
     /// Sends the messages, and returns how many got new UIDs.
-    pub(super) fn send(self, context: &Context) -> Result<usize, CliError> {
+    pub(super) fn send(self, server: &AdminConnection) -> Result<usize, RestoreError> {
         let EncodedBatch {
             body,
             uids: original,
         } = self;
-        let sent = context.ask_all(|client| async move { Ok(client.restore(body).await?) })?;
+        let sent = server.send_messages(body)?;
         let uids = restore_calls::ADDED.decode(sent)?;
         let kept = uids == sequence_set(&original);
         Ok(if kept { 0 } else { original.len() })

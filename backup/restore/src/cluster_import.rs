@@ -20,7 +20,6 @@ use std::{
     ops::ControlFlow,
 };
 
-use mailrook_admin_cli::CliError;
 use mailrook_cluster::{DataDirImport, GroupImport, ImportPosition, ImportStage, ImportedEntry};
 use mailrook_kv::{
     ApplyError, KeySpace, KvError, KvWriteBatch, ReadView, ScanDirection, StateMachine, StateView,
@@ -41,12 +40,13 @@ use mailrook_types::{Feature, ShardId, Timestamp};
 
 use super::{
     account_state::DirectoryState,
+    error::{RestoreError, failed},
     log_replay::{LogGap, visit_additions, visit_until_gap},
     losses::Losses,
     lost_bodies::{LostChunks, PLACEHOLDER},
     offline_commands::{OfflineOperations, damaged, read_queue, read_shard},
     shard_rebuild::rebuild_shard,
-    source::{GroupSource, ReadError, newest_readable},
+    source::{GroupSource, newest_readable},
     stale_shares::revoke_shares,
 };
 
@@ -75,7 +75,7 @@ pub(super) struct HeldJob {
 pub(super) type Progress<'a> = &'a dyn Fn(&str);
 
 /// Callback for damage in the backup, called before anything that depends on the damage is stored.
-pub(super) type DamageHook<'a> = &'a dyn Fn() -> Result<(), CliError>;
+pub(super) type DamageHook<'a> = &'a dyn Fn() -> Result<(), RestoreError>;
 
 /// Damage encountered while importing a shard.
 #[derive(Default)]
@@ -97,7 +97,7 @@ pub(super) fn import_cluster(
     source: &dyn GroupSource,
     progress: Progress<'_>,
     on_damage: DamageHook<'_>,
-) -> Result<Losses, CliError> {
+) -> Result<Losses, RestoreError> {
     let shards = || {
         import
             .groups()
@@ -112,7 +112,7 @@ pub(super) fn import_cluster(
     }
     let meta = import
         .group(ShardId::META)
-        .ok_or_else(|| refused("the backup contains no account directory"))?;
+        .ok_or_else(|| failed("the backup contains no account directory"))?;
     progress("the directory");
     let mut losses = import_directory(import, meta, source, &damage, on_damage)?;
     let accounts = meta.read(|view| DirectoryState::of_view(view).accounts());
@@ -170,7 +170,7 @@ fn import_shard(
     source: &dyn GroupSource,
     progress: Progress<'_>,
     on_damage: DamageHook<'_>,
-) -> Result<ShardDamage, CliError> {
+) -> Result<ShardDamage, RestoreError> {
     let shard = group.shard();
     let mut damage = ShardDamage::default();
     if group.stage() == ImportStage::Records {
@@ -210,7 +210,7 @@ fn import_directory(
     source: &dyn GroupSource,
     damage: &BTreeMap<ShardId, ShardDamage>,
     on_damage: DamageHook<'_>,
-) -> Result<Losses, CliError> {
+) -> Result<Losses, RestoreError> {
     if meta.stage() == ImportStage::Records {
         let (position, _) =
             newest_readable(source, |source| fill_records(meta, source, on_damage))?;
@@ -235,7 +235,7 @@ fn log_reaches(
     source: &dyn GroupSource,
     shard: ShardId,
     end: ImportPosition,
-) -> Result<bool, CliError> {
+) -> Result<bool, RestoreError> {
     let start = source.position(shard)?;
     let mut reached = (start.term, start.index) >= (end.term, end.index);
     if !reached {
@@ -250,13 +250,9 @@ fn log_reaches(
     Ok(reached)
 }
 
-pub(super) fn refused(error: impl std::fmt::Display) -> CliError {
-    CliError::Refused(error.to_string())
-}
-
 /// Converts a write error, adding advice if the disk is full.
-pub(super) fn write_error(error: KvError) -> CliError {
-    refused(match error {
+pub(super) fn write_error(error: KvError) -> RestoreError {
+    failed(match error {
         KvError::Full(cause) => format!(
             "there is not enough space for the restored mail ({cause}): free some space or set a \
              larger data_dir, and run this command again; it resumes where it stopped"
@@ -271,7 +267,7 @@ fn fill_records(
     group: &GroupImport,
     source: &dyn GroupSource,
     on_damage: DamageHook<'_>,
-) -> Result<ImportPosition, ReadError> {
+) -> Result<ImportPosition, RestoreError> {
     let shard = group.shard();
     for space in [KeySpace::Index, KeySpace::Detail] {
         let mut batch = KvWriteBatch::default();
@@ -289,7 +285,7 @@ fn fill_records(
                 }
             }
         });
-        if let Err(ReadError::Damaged(_)) = read {
+        if let Err(RestoreError::Damaged(_)) = read {
             // Prevent resuming: after a repair of the backup, a resumed import would mix records
             // from two snapshots.
             on_damage()?;
@@ -331,7 +327,7 @@ fn clear_records(group: &GroupImport) -> Result<(), KvError> {
 }
 
 /// Writes the bodies that the group's records reference, and a placeholder for each lost chunk.
-fn fill_bodies(group: &GroupImport, source: &dyn GroupSource) -> Result<LostChunks, CliError> {
+fn fill_bodies(group: &GroupImport, source: &dyn GroupSource) -> Result<LostChunks, RestoreError> {
     let mut lost = LostChunks::default();
     let mut keys: Vec<Vec<u8>> = Vec::new();
     let mut copied = Ok(());
@@ -361,7 +357,7 @@ fn copy_bodies(
     source: &dyn GroupSource,
     keys: &[Vec<u8>],
     lost: &mut LostChunks,
-) -> Result<(), CliError> {
+) -> Result<(), RestoreError> {
     let mut batch = KvWriteBatch::default();
     for (key, value) in keys.iter().zip(source.bodies(group.shard(), keys)?) {
         let value = value.unwrap_or_else(|| {
@@ -389,7 +385,7 @@ fn replay(
     source: &dyn GroupSource,
     machine: &dyn StateMachine,
     shards: Option<&ShardsReached<'_>>,
-) -> Result<Option<LogGap>, CliError> {
+) -> Result<Option<LogGap>, RestoreError> {
     let ImportStage::Replay(position) = group.stage() else {
         return Ok(None);
     };
@@ -402,7 +398,7 @@ fn replay(
             // The command is checked against the state after all earlier entries, so apply those
             // first.
             pending.apply()?;
-            if !shards.have_followed(group, &command).map_err(refused)? {
+            if !shards.have_followed(group, &command).map_err(failed)? {
                 stopped = shards.has_gaps;
                 return Ok(ControlFlow::Break(()));
             }
@@ -425,7 +421,7 @@ fn replay_additions(
     group: &GroupImport,
     source: &dyn GroupSource,
     gap: &LogGap,
-) -> Result<(), CliError> {
+) -> Result<(), RestoreError> {
     let mut pending = PendingEntries::new(group, &ShardStateMachine);
     let mut index = gap.position.index + 1;
     // Skip ahead, because clients may have seen the next UIDs on other messages.
@@ -461,7 +457,7 @@ impl<'a> PendingEntries<'a> {
         }
     }
 
-    fn push(&mut self, entry: ImportedEntry) -> Result<(), CliError> {
+    fn push(&mut self, entry: ImportedEntry) -> Result<(), RestoreError> {
         self.bytes += entry.command.len();
         self.entries.push(entry);
         if self.entries.len() >= COMMANDS_AT_ONCE || self.bytes >= WRITE_BYTES {
@@ -470,10 +466,10 @@ impl<'a> PendingEntries<'a> {
         Ok(())
     }
 
-    fn apply(&mut self) -> Result<(), CliError> {
+    fn apply(&mut self) -> Result<(), RestoreError> {
         self.bytes = 0;
         let entries = std::mem::take(&mut self.entries);
-        self.group.replay(self.machine, &entries).map_err(refused)
+        self.group.replay(self.machine, &entries).map_err(failed)
     }
 }
 
@@ -490,11 +486,11 @@ struct ShardsReached<'a> {
 impl ShardsReached<'_> {
     /// Returns the entry's directory command if it depends on a shard having completed a step of an
     /// account move.
-    fn command_to_check(entry: &ImportedEntry) -> Result<Option<MetaCommand>, CliError> {
+    fn command_to_check(entry: &ImportedEntry) -> Result<Option<MetaCommand>, RestoreError> {
         if entry.command.is_empty() {
             return Ok(None);
         }
-        let command = decode_log_command(&entry.command).map_err(refused)?;
+        let command = decode_log_command(&entry.command).map_err(failed)?;
         let is_checked = matches!(
             command,
             MetaCommand::CommitMove { .. }
@@ -568,8 +564,8 @@ pub(super) fn read_directory<T>(meta: &GroupImport, call: MetaQueryCall<T>) -> R
 fn seal_shard(
     group: &GroupImport,
     has_reasons: bool,
-    repair: impl FnOnce(&mut StateView<'_>, i64) -> Result<(), CliError>,
-) -> Result<(), CliError> {
+    repair: impl FnOnce(&mut StateView<'_>, i64) -> Result<(), RestoreError>,
+) -> Result<(), RestoreError> {
     if group.stage() == ImportStage::Sealed {
         return Ok(());
     }
@@ -602,7 +598,7 @@ fn seal_shard(
             after = next;
         }
     });
-    sealed.map_err(refused)
+    sealed.map_err(failed)
 }
 
 /// Returns one page of a shard's queue, and the cursor for the next page.
@@ -621,11 +617,11 @@ pub(super) fn list_jobs(
 }
 
 /// True if the restored cluster's feature level lets a hold record its reason.
-pub(super) fn records_hold_reasons(import: &DataDirImport) -> Result<bool, CliError> {
+pub(super) fn records_hold_reasons(import: &DataDirImport) -> Result<bool, RestoreError> {
     let Some(meta) = import.group(ShardId::META) else {
         return Ok(false);
     };
-    let settings = read_directory(meta, meta_query::cluster_settings()).map_err(refused)?;
+    let settings = read_directory(meta, meta_query::cluster_settings()).map_err(failed)?;
     Ok(settings.feature_level >= Feature::Custody.level())
 }
 
@@ -634,7 +630,7 @@ pub(super) fn records_hold_reasons(import: &DataDirImport) -> Result<bool, CliEr
 pub(super) fn held_jobs(
     import: &DataDirImport,
     limit: usize,
-) -> Result<(Vec<HeldJob>, usize), CliError> {
+) -> Result<(Vec<HeldJob>, usize), RestoreError> {
     let has_reasons = records_hold_reasons(import)?;
     let is_restored = |job: &DeliveryJobInfo| {
         !has_reasons || (job.hold.as_ref()).is_some_and(|of| of.reason == HoldReason::Restore)
@@ -647,7 +643,7 @@ pub(super) fn held_jobs(
         let mut after = None;
         loop {
             let page = group.read(|view| list_jobs(view, 0, after));
-            let (jobs, next) = page.flatten().map_err(refused)?;
+            let (jobs, next) = page.flatten().map_err(failed)?;
             for job in jobs.into_iter().filter(is_restored) {
                 count += 1;
                 if held.len() < limit {
@@ -665,7 +661,7 @@ pub(super) fn held_jobs(
 }
 
 /// Prepares the restored account directory for startup as a single-node cluster.
-fn seal_directory(meta: &GroupImport) -> Result<(), CliError> {
+fn seal_directory(meta: &GroupImport) -> Result<(), RestoreError> {
     if meta.stage() == ImportStage::Sealed {
         return Ok(());
     }
@@ -675,5 +671,5 @@ fn seal_directory(meta: &GroupImport) -> Result<(), CliError> {
         forget_machines(view)?;
         Ok::<(), ApplyError>(())
     });
-    sealed.map_err(refused)
+    sealed.map_err(failed)
 }

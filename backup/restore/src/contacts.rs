@@ -1,19 +1,23 @@
 //! Restore of contact cards into a running cluster. Missing cards are added; those that have changed
 //! since the backup are counted and left alone.
 
-use mailrook_admin_api::{RestoredCard, restore_calls};
-use mailrook_admin_cli::{CliError, counted};
+use mailrook_admin_api::{RestoredCard, counted, restore_calls};
 use mailrook_store_api::{
     batch_card_writes,
     shard::{CardWrite, ContactsQuery, limits::CARD_CHANGES_MAX},
 };
 use mailrook_types::Address;
 
-use super::{account::AccountRestore, account_report::AccountReport, account_state::AccountState};
+use super::{
+    account::AccountRestore, account_report::AccountReport, account_state::AccountState,
+    error::RestoreError,
+};
 
 /// Reads an account's contact cards from a backup, as batches of create operations. If the backup
 /// is damaged, returns the cards before the damage, and a description of the loss.
-pub(super) fn past_cards(state: &AccountState<'_>) -> (Vec<Vec<CardWrite>>, Option<String>) {
+pub(super) fn past_cards(
+    state: &AccountState<'_>,
+) -> Result<(Vec<Vec<CardWrite>>, Option<String>), RestoreError> {
     let (mut writes, mut next, mut loss) = (Vec::new(), Some(0), None);
     while let Some(since) = next.take() {
         let query = ContactsQuery::Changes {
@@ -30,10 +34,11 @@ pub(super) fn past_cards(state: &AccountState<'_>) -> (Vec<Vec<CardWrite>>, Opti
                     content: card.content,
                 }));
             }
-            Err(error) => loss = Some(format!("contacts: {error}")),
+            Err(RestoreError::Damaged(cause)) => loss = Some(format!("contacts: {cause}")),
+            Err(error) => return Err(error),
         }
     }
-    (batch_card_writes(writes), loss)
+    Ok((batch_card_writes(writes), loss))
 }
 
 /// Adds the contact cards that the account `user` lacks. `is_new` is true if the account is
@@ -44,8 +49,8 @@ pub(super) fn restore_contacts(
     user: &Address,
     is_new: bool,
     report: &mut AccountReport,
-) -> Result<(), CliError> {
-    let (batches, loss) = past_cards(state);
+) -> Result<(), RestoreError> {
+    let (batches, loss) = past_cards(state)?;
     report.losses.extend(loss);
     let is_whole = is_new || (restore.selection.is_everything() && restore.into_folder.is_none());
     let add = is_whole && !restore.dry_run;
@@ -58,7 +63,7 @@ pub(super) fn restore_contacts(
         }
         let cards = batch.into_iter().filter_map(to_restored).collect();
         match restore
-            .context
+            .server
             .send(restore_calls::cards(user.clone(), cards, add))
         {
             Ok((missing, changed, without_space)) => {
@@ -66,7 +71,7 @@ pub(super) fn restore_contacts(
                 all_changed += changed;
                 all_refused += without_space;
             }
-            Err(CliError::Refused(why)) => {
+            Err(RestoreError::Refused(why)) => {
                 report.losses.push(format!("{}: {why}", contacts(count)));
             }
             Err(error) => return Err(error),

@@ -3,12 +3,12 @@
 
 use std::collections::HashMap;
 
-use mailrook_admin_cli::CliError;
 use mailrook_store_api::meta::{AccountRecord, PolicySubject};
 use mailrook_types::{Address, Domain};
 
 use super::{
     account_state::DirectoryState,
+    error::RestoreError,
     live_directory::LiveDirectory,
     routes::{Route, RouteSource, past_domains, past_routes},
 };
@@ -21,7 +21,7 @@ impl CurrentNames {
     pub(super) fn load(
         directory: &DirectoryState<'_>,
         live: &LiveDirectory,
-    ) -> Result<CurrentNames, CliError> {
+    ) -> Result<CurrentNames, RestoreError> {
         let mut primaries = live.primaries.clone();
         for record in past_domains(directory)? {
             if let Some(primary) = record.alias_of {
@@ -77,7 +77,7 @@ impl CurrentNames {
         &self,
         directory: &DirectoryState<'_>,
         address: &Address,
-    ) -> Result<Option<AccountRecord>, CliError> {
+    ) -> Result<Option<AccountRecord>, RestoreError> {
         let exact = directory.account(address)?.map(|record| *record);
         if exact.is_some() || self.0.is_empty() {
             return Ok(exact);
@@ -88,7 +88,10 @@ impl CurrentNames {
     }
 
     /// Returns all alias targets and catch-alls in the backup, with their current addresses.
-    pub(super) fn routes(&self, directory: &DirectoryState<'_>) -> Result<Vec<Route>, CliError> {
+    pub(super) fn routes(
+        &self,
+        directory: &DirectoryState<'_>,
+    ) -> Result<Vec<Route>, RestoreError> {
         let translate = |route: Route| Route {
             from: match route.from {
                 RouteSource::Alias(alias) => RouteSource::Alias(self.address(&alias)),

@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use mailrook_admin_cli::CliError;
 use mailrook_kv::{KvWriteBatch, ReadView, WriteOverlay};
 use mailrook_store_api::shard::{
     AccountCommand, AccountOperation, AclEntry, AdoptionChange, AdoptionOperation, MailboxInfo,
@@ -16,6 +15,7 @@ use mailrook_types::{MailboxId, MessageId, SpecialUse, Timestamp};
 use super::{
     account_state::{AccountState, PastMailbox, PastMessage},
     comparison::MessageMark,
+    error::RestoreError,
     offline_commands::commit,
 };
 
@@ -45,7 +45,7 @@ impl Deletions {
         command: &AccountCommand,
         writes: &KvWriteBatch,
         time: Timestamp,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), RestoreError> {
         // REPLACE is excluded, because it would restore every revision of a draft.
         let may_remove = matches!(
             command.operation,

@@ -1,88 +1,37 @@
-//! `mailrook restore domain`: restores a domain with its accounts and aliases into a running
-//! cluster.
+//! Restore of a domain, with its accounts and aliases, into a running cluster.
 
 use std::collections::HashMap;
 
-use clap::Args;
 use mailrook_admin_api::{AdminRequest, LifecycleRequest};
-use mailrook_admin_cli::{CliError, Context};
 use mailrook_store_api::meta::{AccountRecord, DomainRecord, PolicyKey, PolicySubject};
 use mailrook_types::{Address, Domain};
-use serde_json::json;
 
 use super::{
-    SourceArguments,
     account::AccountRestore,
     account_report::AccountReport,
     account_state::DirectoryState,
     current_names::CurrentNames,
+    error::RestoreError,
     live_directory::{LiveDirectory, is_staging_address},
     losses::Losses,
     policies::restore_domain_policies,
     routes::{Route, RouteOutcome, RouteSource, by_account, past_domains, removed_aliases},
-    selection::Selection,
     sieve::restore_domain_scripts,
 };
 
-/// Arguments of `mailrook restore domain`.
-#[derive(Debug, Args)]
-pub struct DomainArguments {
-    /// Domain to restore
-    #[arg(value_parser = Domain::parse)]
-    domain: Domain,
-    #[command(flatten)]
-    source: SourceArguments,
-    /// Match accounts by their current address, even if they were recreated since the backup
-    #[arg(long)]
-    by_address: bool,
-    /// Show what is missing without restoring it
-    #[arg(long)]
-    dry_run: bool,
-}
-
-/// Restores all accounts and aliases of a domain, continuing after individual failures.
-pub(super) fn run(arguments: &DomainArguments, context: &Context) -> Result<(), CliError> {
-    let source = arguments.source.open(context)?;
-    let domain = &arguments.domain;
-    let result = DirectoryState::salvage(&source, |directory| {
-        let mut losses = Losses::default();
-        directory.report(&mut losses)?;
-        let restore = AccountRestore {
-            source: &source,
-            directory,
-            live: &LiveDirectory::load(context)?,
-            selection: &Selection::default(),
-            into_folder: None,
-            dry_run: arguments.dry_run,
-            context,
-            monitor: None,
-        };
-        let result = restore_domain(&restore, arguments, &mut losses);
-        let searched = match arguments.source.at {
-            Some(_) => Ok(()),
-            None => warn_of_removed_accounts(&restore, domain),
-        };
-        source.warn_if_short(context);
-        if !losses.is_empty() {
-            let reply = json!({ "domain": domain, "not_restored": losses });
-            context.output.print(&reply, || losses.text());
-        }
-        losses.check(result?, arguments.dry_run).and(searched)
-    });
-    source.warn_of_damage(context);
-    result
-}
-
 /// Warns about accounts that were removed before the latest recovery point. The removal may have
 /// been intentional.
-fn warn_of_removed_accounts(restore: &AccountRestore<'_>, domain: &Domain) -> Result<(), CliError> {
+pub(super) fn warn_of_removed_accounts(
+    restore: &AccountRestore<'_>,
+    domain: &Domain,
+) -> Result<(), RestoreError> {
     let names = CurrentNames::load(restore.directory, restore.live)?;
     let is_wanted = |address: &Address| names.domain(&address.domain) == names.domain(domain);
     for account in restore.directory.removed_accounts(&is_wanted, usize::MAX)? {
         let record = &account.record;
-        let is_back = matches!(restore.live.locate(record, restore.context), Ok(Some(_)));
+        let is_back = matches!(restore.live.locate(record, restore.server), Ok(Some(_)));
         if !is_back && !is_staging_address(&record.address) {
-            restore.context.output.warn(&format!(
+            restore.observer.warn(&format!(
                 "{} is not restored: {} to this command or to `mailrook restore account {}`",
                 record.address,
                 account.advice(),
@@ -94,14 +43,15 @@ fn warn_of_removed_accounts(restore: &AccountRestore<'_>, domain: &Domain) -> Re
 }
 
 /// Restores the domain, and returns the number of restored messages.
-fn restore_domain(
+pub(super) fn restore_domain(
     restore: &AccountRestore<'_>,
-    arguments: &DomainArguments,
+    domain: &Domain,
+    by_address: bool,
     losses: &mut Losses,
-) -> Result<usize, CliError> {
-    let (live, context) = (restore.live, restore.context);
+) -> Result<usize, RestoreError> {
+    let live = restore.live;
     let names = CurrentNames::load(restore.directory, live)?;
-    let domain = &names.domain(&arguments.domain);
+    let domain = &names.domain(domain);
     restore_names(restore, &names, domain, losses)?;
     // Removed aliases are restored completely, after the accounts. Existing aliases only regain
     // restored accounts as targets.
@@ -130,13 +80,15 @@ fn restore_domain(
         let key = record.address.to_lowercase();
         let routes = others.get(&key).map(Vec::as_slice).unwrap_or_default();
         let address = addresses.entry(key).or_default();
-        match restore_account(restore, record, arguments.by_address, routes, address) {
+        match restore_account(restore, record, by_address, routes, address) {
             Ok(report) => {
                 restored += report.restored();
                 losses.add_all(&record.address, &report.losses);
-                report.print(restore.source, &Losses::default(), context);
+                restore.observer.account(&report);
             }
-            Err(CliError::Refused(why)) => losses.add(&record.address, why),
+            Err(RestoreError::Damaged(why) | RestoreError::Refused(why)) => {
+                losses.add(&record.address, why)
+            }
             Err(error) => return Err(error),
         }
     }
@@ -170,11 +122,11 @@ fn restore_names(
     names: &CurrentNames,
     domain: &Domain,
     losses: &mut Losses,
-) -> Result<(), CliError> {
+) -> Result<(), RestoreError> {
     let mut past = past_domains(restore.directory)?;
     past.retain(|record| names.domain(&record.domain) == *domain);
     if past.is_empty() {
-        return Err(CliError::Refused(format!(
+        return Err(RestoreError::Refused(format!(
             "the domain {domain} did not exist {}: select another time with --at",
             restore.source.target_time_text()
         )));
@@ -182,9 +134,9 @@ fn restore_names(
     if !restore.dry_run && !restore.live.has_domain(domain) {
         let without_keys = false;
         restore
-            .context
+            .server
             .send(AdminRequest::domain_add(domain.clone(), without_keys))?;
-        warn_of_new_keys(domain, restore.context);
+        warn_of_new_keys(domain, restore);
         // The accounts may take hours. They receive mail meanwhile, and a repeated restore would
         // take the missing settings of an existing domain for intended.
         let own = [PolicySubject::Domain(domain.clone())];
@@ -205,8 +157,8 @@ fn restore_alias_domain(
     record: &DomainRecord,
     domain: &Domain,
     losses: &mut Losses,
-) -> Result<(), CliError> {
-    let (alias, live, context) = (&record.domain, restore.live, restore.context);
+) -> Result<(), RestoreError> {
+    let (alias, live, server) = (&record.domain, restore.live, restore.server);
     if live.primary_domain(alias) == domain {
         return Ok(());
     }
@@ -217,9 +169,9 @@ fn restore_alias_domain(
     } else if restore.dry_run {
         "Missing"
     } else {
-        match context.send(add) {
-            Ok(_) => warn_of_new_keys(alias, context),
-            Err(CliError::Refused(why)) => {
+        match server.send(add) {
+            Ok(_) => warn_of_new_keys(alias, restore),
+            Err(RestoreError::Refused(why)) => {
                 losses.add(domain, format!("{what}: {why}"));
                 return Ok(());
             }
@@ -227,14 +179,14 @@ fn restore_alias_domain(
         }
         "Restored"
     };
-    let note = format!("{verb}: {what}.");
-    let value = json!({ "domain": domain, "notes": [&note] });
-    context.output.print(&value, || note.clone());
+    restore
+        .observer
+        .notes(domain, &[format!("{verb}: {what}.")]);
     Ok(())
 }
 
-fn warn_of_new_keys(domain: &Domain, context: &Context) {
-    context.output.warn(&format!(
+fn warn_of_new_keys(domain: &Domain, restore: &AccountRestore<'_>) {
+    restore.observer.warn(&format!(
         "{domain} was created again, and may have new DKIM keys: publish the records that \
          `mailrook domain dns {domain}` prints"
     ));
@@ -247,10 +199,10 @@ fn restore_account(
     by_address: bool,
     routes: &[Route],
     address: &mut Option<Address>,
-) -> Result<AccountReport, CliError> {
+) -> Result<AccountReport, RestoreError> {
     let destination = match restore.live.account(&record.address) {
         Some(account) if by_address => Some(account.user.clone()),
-        _ => restore.live.locate(record, restore.context)?,
+        _ => restore.live.locate(record, restore.server)?,
     };
     address.clone_from(&destination);
     let mut report = restore.run(record, destination.as_ref())?;
@@ -266,12 +218,11 @@ fn restore_routes(
     mut routes: Vec<Route>,
     domain: &Domain,
     losses: &mut Losses,
-) -> Result<(), CliError> {
-    let output = restore.context.output;
+) -> Result<(), RestoreError> {
     let print = |verb: &str, route: &Route| {
-        if !output.is_json() {
-            output.raw(&format!("{verb}: {route}.\n"));
-        }
+        restore
+            .observer
+            .notes(domain, &[format!("{verb}: {route}.")]);
     };
     if restore.dry_run {
         routes.iter().for_each(|route| print("Missing", route));
@@ -280,7 +231,7 @@ fn restore_routes(
     loop {
         let (count, mut refusals) = (routes.len(), Vec::new());
         for route in std::mem::take(&mut routes) {
-            match route.add(restore.context)? {
+            match route.add(restore.server)? {
                 RouteOutcome::Added => print("Restored", &route),
                 RouteOutcome::Refused(refusal) => {
                     refusals.push(refusal);

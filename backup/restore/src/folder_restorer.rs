@@ -5,8 +5,7 @@
 
 use std::cmp::Reverse;
 
-use mailrook_admin_api::{FolderRestoreReport, RecoveryPoint, RestoredFolder};
-use mailrook_admin_cli::{CliError, Context};
+use mailrook_admin_api::{AdminClient, FolderRestoreReport, RecoveryPoint, RestoredFolder};
 use mailrook_admin_server::{AdminError, FolderRestoreHost, FolderRestoreTask, RestoreMonitor};
 use mailrook_backup::{BackupCatalog, BackupReader, BackupTarget, Identity};
 use mailrook_backup_service::{SettingsError, cache_dir, configured_access};
@@ -18,7 +17,8 @@ use super::{
     account::AccountRestore,
     account_report::MailboxResult,
     account_state::DirectoryState,
-    backup_command::refused,
+    admin_connection::AdminConnection,
+    error::{RestoreError, failed},
     live_directory::{LiveDirectory, is_same_account},
     losses::Losses,
     repository::RepositorySource,
@@ -44,34 +44,35 @@ impl FolderRestorer {
         mailrook_backup_service::target(&self.repository, &configured_access(&self.config.backup)?)
     }
 
-    fn open(&self, task: &FolderRestoreTask) -> Result<RepositorySource, CliError> {
-        let identity = Identity::parse(task.key.reveal()).map_err(refused)?;
-        let target = self.target().map_err(refused)?;
+    fn open(&self, task: &FolderRestoreTask) -> Result<RepositorySource, RestoreError> {
+        let identity = Identity::parse(task.key.reveal()).map_err(failed)?;
+        let target = self.target().map_err(failed)?;
         let reader = BackupReader::open_with_copies(&target, &identity, &cache_dir(&self.config));
-        RepositorySource::read_by(reader.map_err(refused)?, Some(task.at))
+        RepositorySource::read_by(reader?, Some(task.at))
     }
 
     fn restore(
         &self,
         task: &FolderRestoreTask,
         monitor: &RestoreMonitor,
-    ) -> Result<FolderRestoreReport, CliError> {
+    ) -> Result<FolderRestoreReport, RestoreError> {
         let source = self.open(task)?;
         DirectoryState::salvage(&source, |directory| {
             let mut losses = Losses::default();
             directory.report(&mut losses)?;
-            let context = &Context::for_socket(self.config.admin.socket.clone());
+            let server = &AdminConnection::new(AdminClient::new(&self.config.admin.socket));
             let restore = AccountRestore {
                 source: &source,
                 directory,
-                live: &LiveDirectory::load(context)?,
+                live: &LiveDirectory::load(server)?,
                 selection: &Selection {
                     folder: task.folder.as_ref().map(ToString::to_string),
                     ..Selection::default()
                 },
                 into_folder: task.into_folder.as_ref(),
                 dry_run: task.dry_run,
-                context,
+                server,
+                observer: monitor,
                 monitor: Some(monitor),
             };
             let record = find_record(&restore, task)?;
@@ -124,7 +125,7 @@ fn admin_refusal(error: impl std::fmt::Display) -> AdminError {
 fn find_record(
     restore: &AccountRestore<'_>,
     task: &FolderRestoreTask,
-) -> Result<Box<AccountRecord>, CliError> {
+) -> Result<Box<AccountRecord>, RestoreError> {
     let (directory, address) = (restore.directory, &task.account.user);
     if let Some(record) = directory.read(meta_query::account_by_id(task.account_id))?
         && is_same_account(&task.account, &record)
@@ -133,12 +134,12 @@ fn find_record(
     }
     let time = restore.source.target_time_text();
     let Some(record) = directory.account(address)? else {
-        return Err(refused(format!(
+        return Err(failed(format!(
             "the backup has no account {address} {time}: choose another time"
         )));
     };
     // Fails if the address had another owner then.
-    restore.live.locate(&record, restore.context)?;
+    restore.live.locate(&record, restore.server)?;
     Ok(record)
 }
 

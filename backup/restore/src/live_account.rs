@@ -7,15 +7,17 @@ use mailrook_admin_api::{
     AdminCall, AdminRequest, MailboxInfo, MailboxShare, Pages, PasswordScope, QUOTA_UNLIMITED,
     RestoreStep, RestoredPassword, RestoredSecondFactor, Secret, restore_calls,
 };
-use mailrook_admin_cli::{CliError, Context};
 use mailrook_admin_server::RestoreMonitor;
 use mailrook_store_api::meta::{AccountRecord, CredentialScope, SecondFactor, meta_query};
 use mailrook_types::Address;
 
 use super::{
     account_state::DirectoryState,
+    admin_connection::AdminConnection,
     comparison::{MessageMark, PresentMessages},
+    error::RestoreError,
     live_directory::{LiveDirectory, origin, staging_address},
+    observer::RestoreObserver,
     selection::is_within,
 };
 
@@ -24,19 +26,19 @@ pub(super) const UNFINISHED: &str = " (being restored)";
 
 /// Account in the running cluster.
 pub(super) struct LiveAccount<'c> {
-    pub(super) context: &'c Context,
+    pub(super) server: &'c AdminConnection,
     /// The account's address, or a staging address while a removed account is being restored.
     pub(super) address: Address,
     pub(super) mailboxes: BTreeSet<String>,
-    /// Receiver of progress reports; set only if the restore runs inside a server.
+    /// Holder of the lease; set only if the restore runs inside a server.
     pub(super) monitor: Option<&'c RestoreMonitor>,
 }
 
 impl<'c> LiveAccount<'c> {
     /// Creates a handle without loading any state.
-    pub(super) fn new(address: Address, context: &'c Context) -> LiveAccount<'c> {
+    pub(super) fn new(address: Address, server: &'c AdminConnection) -> LiveAccount<'c> {
         LiveAccount {
-            context,
+            server,
             address,
             mailboxes: BTreeSet::new(),
             monitor: None,
@@ -48,9 +50,9 @@ impl<'c> LiveAccount<'c> {
         directory: &DirectoryState<'_>,
         live: &LiveDirectory,
         record: &AccountRecord,
-        context: &'c Context,
-    ) -> Result<LiveAccount<'c>, CliError> {
-        let mut account = LiveAccount::new(staging_address(record)?, context);
+        server: &'c AdminConnection,
+    ) -> Result<LiveAccount<'c>, RestoreError> {
+        let mut account = LiveAccount::new(staging_address(record)?, server);
         if live.account(&account.address).is_some() {
             // Remove the leftovers of an interrupted restore.
             account.remove()?;
@@ -84,14 +86,18 @@ impl<'c> LiveAccount<'c> {
 
     /// Activates a staging account: sets its quota and any external back end, enables login, and
     /// renames it to its real address.
-    pub(super) fn publish(&self, record: &AccountRecord) -> Result<(), CliError> {
+    pub(super) fn publish(
+        &self,
+        record: &AccountRecord,
+        observer: &dyn RestoreObserver,
+    ) -> Result<(), RestoreError> {
         let address = || self.address.clone();
         // Both limits are sent, because an older server resets an omitted one.
         let (bytes, messages) = (
             Some(record.quota_storage_bytes),
             Some(record.quota_messages),
         );
-        self.context
+        self.server
             .send(AdminRequest::account_quota(address(), bytes, messages))?;
         self.step(RestoreStep::MarkRestored {
             origin: origin(record),
@@ -99,10 +105,10 @@ impl<'c> LiveAccount<'c> {
         if let Some(home) = record.home.external() {
             let (backend, login, force) = (Some(home.backend.clone()), home.login.clone(), true);
             match self
-                .context
+                .server
                 .send(AdminRequest::account_home(address(), backend, login, force))
             {
-                Err(CliError::Refused(why)) => self.context.output.warn(&format!(
+                Err(RestoreError::Refused(why)) => observer.warn(&format!(
                     "{} was hosted on an external back end, but is now hosted on this cluster, \
                      with only the mail from the backup: {why}",
                     record.address
@@ -112,9 +118,9 @@ impl<'c> LiveAccount<'c> {
         }
         // Rename last: a restore that is retried after the rename does not touch the account's
         // settings.
-        self.context
+        self.server
             .send(AdminRequest::account_enable(address(), record.enabled))?;
-        self.context.send(AdminRequest::account_rename(
+        self.server.send(AdminRequest::account_rename(
             address(),
             record.address.clone(),
         ))?;
@@ -122,32 +128,32 @@ impl<'c> LiveAccount<'c> {
     }
 
     /// Removes a staged account.
-    pub(super) fn remove(&self) -> Result<(), CliError> {
+    pub(super) fn remove(&self) -> Result<(), RestoreError> {
         let address = self.address.clone();
-        self.context
+        self.server
             .send(AdminRequest::account_remove(address))
             .map(drop)
     }
 
     /// Fails if this restore has lost its lease, in which case another node may have started a
     /// restore.
-    pub(super) fn check_lease(&self) -> Result<(), CliError> {
+    pub(super) fn check_lease(&self) -> Result<(), RestoreError> {
         if self.monitor.is_none_or(RestoreMonitor::holds_lease) {
             return Ok(());
         }
         let text =
             "lost contact with the cluster. Run the restore again: nothing is restored twice";
-        Err(CliError::Unreachable(text.to_owned()))
+        Err(RestoreError::Unavailable(text.to_owned()))
     }
 
     /// Sends a call, unless this restore has lost its lease.
-    pub(super) fn call<T>(&self, call: AdminCall<T>) -> Result<T, CliError> {
+    pub(super) fn call<T>(&self, call: AdminCall<T>) -> Result<T, RestoreError> {
         self.check_lease()?;
-        self.context.send(call)
+        self.server.send(call)
     }
 
     /// Sends a step that has no result.
-    pub(super) fn step(&self, step: RestoreStep) -> Result<(), CliError> {
+    pub(super) fn step(&self, step: RestoreStep) -> Result<(), RestoreError> {
         self.call(AdminRequest::restore(self.address.clone(), step))
             .map(drop)
     }
@@ -156,15 +162,15 @@ impl<'c> LiveAccount<'c> {
     pub(super) fn shares(
         &self,
         mailbox: &str,
-    ) -> Result<(Vec<MailboxShare>, Vec<MailboxShare>), CliError> {
+    ) -> Result<(Vec<MailboxShare>, Vec<MailboxShare>), RestoreError> {
         let call = AdminRequest::mailbox_shares(self.address.clone(), Some(mailbox.to_owned()));
         let shares = self.call(call)?.into_iter();
         Ok(shares.partition(|share| share.mailbox == mailbox))
     }
 
-    fn list_mailboxes(&mut self) -> Result<Vec<MailboxInfo>, CliError> {
+    fn list_mailboxes(&mut self) -> Result<Vec<MailboxInfo>, RestoreError> {
         let (_, mailboxes) = self
-            .context
+            .server
             .send(AdminRequest::mailbox_list(self.address.clone()))?;
         self.mailboxes = mailboxes.iter().map(|info| info.name.clone()).collect();
         Ok(mailboxes)
@@ -174,7 +180,7 @@ impl<'c> LiveAccount<'c> {
     pub(super) fn list_messages(
         &mut self,
         folder: Option<&str>,
-    ) -> Result<PresentMessages, CliError> {
+    ) -> Result<PresentMessages, RestoreError> {
         let mut present = PresentMessages::default();
         for mailbox in self.list_mailboxes()? {
             let is_outside = folder.is_some_and(|folder| !is_within(&mailbox.name, folder));
@@ -184,7 +190,7 @@ impl<'c> LiveAccount<'c> {
             let first = restore_calls::list(self.address.clone(), mailbox.name.clone(), None);
             let (mut marks, mut pages) = (Vec::new(), Pages::new(first));
             self.check_lease()?;
-            while let Some(page) = self.context.next_page(&mut pages)? {
+            while let Some(page) = self.server.next_page(&mut pages)? {
                 self.check_lease()?;
                 marks.extend(page.into_iter().map(|message| MessageMark {
                     id: message.id,
@@ -202,7 +208,7 @@ impl<'c> LiveAccount<'c> {
 fn past_second_factor(
     directory: &DirectoryState<'_>,
     record: &AccountRecord,
-) -> Result<Option<RestoredSecondFactor>, CliError> {
+) -> Result<Option<RestoredSecondFactor>, RestoreError> {
     let mut passwords = record.credentials.iter();
     if !passwords.any(|password| password.scopes == [CredentialScope::Browser]) {
         return Ok(None);

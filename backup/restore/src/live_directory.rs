@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 
 use mailrook_admin_api::{AccountInfo, AdminRequest, RESTORE_STAGING_PREFIX, restore_calls};
-use mailrook_admin_cli::{CliError, Context};
 use mailrook_store_api::meta::AccountRecord;
 use mailrook_types::{Address, Domain};
+
+use super::{admin_connection::AdminConnection, error::RestoreError};
 
 /// Snapshot of the running cluster's account directory. Addresses in keys are lowercase.
 #[derive(Default)]
@@ -23,17 +24,17 @@ pub(super) struct LiveDirectory {
 }
 
 impl LiveDirectory {
-    pub(super) fn load(context: &Context) -> Result<LiveDirectory, CliError> {
+    pub(super) fn load(server: &AdminConnection) -> Result<LiveDirectory, RestoreError> {
         let mut live = LiveDirectory::default();
-        for info in context.collect(AdminRequest::domain_list(None, None))? {
+        for info in server.collect(AdminRequest::domain_list(None, None))? {
             let primary = info.alias_of.map(|primary| (info.domain.clone(), primary));
             live.primaries.extend(primary);
             live.domains.insert(info.domain, info.catch_all);
         }
-        for info in context.collect(AdminRequest::alias_list(None, None, None, None))? {
+        for info in server.collect(AdminRequest::alias_list(None, None, None, None))? {
             live.aliases.insert(info.alias.to_lowercase(), info.targets);
         }
-        for info in context.collect(AdminRequest::account_list(None, None, None, None))? {
+        for info in server.collect(AdminRequest::account_list(None, None, None, None))? {
             live.add_account(info);
         }
         let targets = live.aliases.values_mut().flatten();
@@ -94,14 +95,14 @@ impl LiveDirectory {
     pub(super) fn locate(
         &self,
         record: &AccountRecord,
-        context: &Context,
-    ) -> Result<Option<Address>, CliError> {
+        server: &AdminConnection,
+    ) -> Result<Option<Address>, RestoreError> {
         let same = self.account_by_id(&record.id.to_string());
         if let Some(account) = same.filter(|account| is_same_account(account, record)) {
             return Ok(Some(account.user.clone()));
         }
         let address = &record.address;
-        let id = context.send(restore_calls::find_restored(
+        let id = server.send(restore_calls::find_restored(
             address.clone(),
             origin(record),
         ))?;
@@ -116,7 +117,7 @@ impl LiveDirectory {
             return Ok(Some(account.user.clone()));
         }
         if let Some(account) = self.account(address) {
-            return Err(CliError::Refused(format!(
+            return Err(RestoreError::Refused(format!(
                 "{address} now belongs to another account, created at {}. If that is the same \
                  person, add --into {address} (for a domain: --by-address); otherwise specify \
                  another account with `restore account --into`",
@@ -124,7 +125,7 @@ impl LiveDirectory {
             )));
         }
         if self.alias(address).is_some() {
-            return Err(CliError::Refused(format!(
+            return Err(RestoreError::Refused(format!(
                 "{address} is an alias now. Remove it with `mailrook alias remove {address}`, or restore into another account with --into"
             )));
         }
@@ -145,12 +146,12 @@ pub(super) fn origin(record: &AccountRecord) -> String {
 
 /// Temporary address under which a removed account is restored, so that no new mail arrives before
 /// the old messages.
-pub(super) fn staging_address(record: &AccountRecord) -> Result<Address, CliError> {
+pub(super) fn staging_address(record: &AccountRecord) -> Result<Address, RestoreError> {
     let address = format!(
         "{RESTORE_STAGING_PREFIX}{}@{}",
         record.id, record.address.domain
     );
-    Address::parse(&address).map_err(|error| CliError::Refused(format!("{address}: {error}")))
+    Address::parse(&address).map_err(|error| RestoreError::Refused(format!("{address}: {error}")))
 }
 
 /// True for an address created by [`staging_address`].

@@ -7,7 +7,6 @@
 
 use std::ops::ControlFlow;
 
-use mailrook_admin_cli::CliError;
 use mailrook_cluster::{ImportPosition, ImportedEntry};
 use mailrook_kv::StateMachine;
 use mailrook_mailbox::ShardStateMachine;
@@ -20,8 +19,9 @@ use mailrook_store_api::{
 use mailrook_types::{ShardId, Timestamp};
 
 use super::{
+    error::RestoreError,
     losses::Losses,
-    source::{EntryVisitor, GroupSource, ReadError},
+    source::{EntryVisitor, GroupSource},
 };
 
 /// First range of missing or damaged entries in a log.
@@ -50,9 +50,9 @@ impl LogGap {
     }
 
     /// Adds the gap's effect on the directory to `losses`. Fails if the entire directory is lost.
-    pub(super) fn report_for_directory(&self, losses: &mut Losses) -> Result<(), CliError> {
+    pub(super) fn report_for_directory(&self, losses: &mut Losses) -> Result<(), RestoreError> {
         if self.is_at_start() {
-            return Err(CliError::Refused(
+            return Err(RestoreError::Damaged(
                 "the list of accounts is damaged in every snapshot, so no mail can be matched to an address. `mailrook restore mbox --to DIR` exports all mail by account id".to_owned(),
             ));
         }
@@ -72,7 +72,7 @@ pub(super) fn visit_until_gap(
     shard: ShardId,
     start: ImportPosition,
     visit: EntryVisitor<'_>,
-) -> Result<Option<LogGap>, CliError> {
+) -> Result<Option<LogGap>, RestoreError> {
     let machine: &dyn StateMachine = match shard == ShardId::META {
         true => &MetaStateMachine,
         false => &ShardStateMachine,
@@ -88,8 +88,8 @@ pub(super) fn visit_until_gap(
     });
     match read {
         Ok(()) => Ok(None),
-        Err(ReadError::Damaged(cause)) => Ok(Some(LogGap { position, cause })),
-        Err(ReadError::Failed(error)) => Err(error),
+        Err(RestoreError::Damaged(cause)) => Ok(Some(LogGap { position, cause })),
+        Err(error) => Err(error),
     }
 }
 
@@ -99,7 +99,7 @@ pub(super) fn visit_additions(
     shard: ShardId,
     gap: &LogGap,
     visit: EntryVisitor<'_>,
-) -> Result<(), CliError> {
+) -> Result<(), RestoreError> {
     let mut position = gap.position;
     while let Some(start) = source.skip_damage(shard, position)? {
         let next_gap = visit_until_gap(source, shard, start, &mut |entry| match decode(&entry)?
@@ -120,11 +120,11 @@ pub(super) fn visit_additions(
 }
 
 /// Decodes the command in a shard's log entry, if there is one.
-pub(super) fn decode(entry: &ImportedEntry) -> Result<Option<ShardCommand>, CliError> {
+pub(super) fn decode(entry: &ImportedEntry) -> Result<Option<ShardCommand>, RestoreError> {
     let command = (!entry.command.is_empty()).then(|| ShardCommand::decode(&entry.command));
     command
         .transpose()
-        .map_err(|error| CliError::Refused(error.to_string()))
+        .map_err(|error| RestoreError::Damaged(error.to_string()))
 }
 
 /// True for commands that store mail or prepare for storing it, and modify no messages by UID.

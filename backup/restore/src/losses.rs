@@ -2,8 +2,10 @@
 
 use std::{collections::BTreeMap, fmt::Display};
 
-use mailrook_admin_cli::{CliError, counted};
+use mailrook_admin_api::counted;
 use serde::Serialize;
+
+use super::error::RestoreError;
 
 /// Data that could not be restored, grouped by account, shard or the directory.
 #[derive(Debug, Default, Serialize)]
@@ -51,7 +53,7 @@ impl Losses {
 
     /// Fails if anything was lost, which sets the exit status. `restored` is the number of messages
     /// restored, or restorable in a dry run.
-    pub(super) fn check(&self, restored: usize, dry_run: bool) -> Result<(), CliError> {
+    pub(super) fn check(&self, restored: usize, dry_run: bool) -> Result<(), RestoreError> {
         let mut owners = self.0.keys();
         let Some(first) = owners.next() else {
             return Ok(());
@@ -61,7 +63,7 @@ impl Losses {
             count => format!(" and {count} more"),
         };
         let losses: usize = self.0.values().map(Vec::len).sum();
-        Err(CliError::Refused(format!(
+        Err(RestoreError::Failed(format!(
             "the restore is incomplete for {first}{more}: {} {} restored, and the report lists {}",
             counted(restored as u64, "message", "messages"),
             if dry_run {

@@ -6,7 +6,6 @@
 
 use std::collections::HashSet;
 
-use mailrook_admin_cli::CliError;
 use mailrook_kv::{KeySpace, ReadView, StateView};
 use mailrook_mailbox::{body_chunk_keys, body_part_keys, kept_original_body};
 use mailrook_store_api::{
@@ -22,7 +21,8 @@ use mailrook_types::{BlobHash, Timestamp};
 
 use super::{
     account_state::{AccountState, PastMessage},
-    cluster_import::{list_jobs, refused},
+    cluster_import::list_jobs,
+    error::{RestoreError, failed},
     losses::Losses,
     offline_commands::{OfflineOperations, apply, read_queue, run},
 };
@@ -43,7 +43,7 @@ impl LostChunks {
         operations: &mut OfflineOperations,
         accounts: &[&AccountRecord],
         losses: &mut Losses,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), RestoreError> {
         if self.0.is_empty() {
             return Ok(());
         }
@@ -84,15 +84,15 @@ impl LostChunks {
         }
     }
 
-    fn is_lost(&self, view: &dyn ReadView, hash: &BlobHash) -> Result<bool, CliError> {
-        let mut keys = body_chunk_keys(view, hash).map_err(refused)?;
-        keys.extend(body_part_keys(view, hash).map_err(refused)?);
+    fn is_lost(&self, view: &dyn ReadView, hash: &BlobHash) -> Result<bool, RestoreError> {
+        let mut keys = body_chunk_keys(view, hash).map_err(failed)?;
+        keys.extend(body_part_keys(view, hash).map_err(failed)?);
         for key in keys {
             // The log may have freed the body, and stored it again.
             if self.0.contains(&key)
                 && view
                     .get(KeySpace::Body, &key)
-                    .map_err(refused)?
+                    .map_err(failed)?
                     .is_none_or(|chunk| chunk == PLACEHOLDER)
             {
                 return Ok(true);
@@ -106,7 +106,7 @@ impl LostChunks {
         view: &dyn ReadView,
         record: &AccountRecord,
         losses: &mut Losses,
-    ) -> Result<Vec<AccountOperation>, CliError> {
+    ) -> Result<Vec<AccountOperation>, RestoreError> {
         let state = AccountState::of_view(view, record.id);
         // During a migration, the shard may refuse every change without the migration's token.
         let token = state.migration_token()?;
@@ -133,20 +133,20 @@ impl LostChunks {
         view: &dyn ReadView,
         time_ms: i64,
         losses: &mut Losses,
-    ) -> Result<Vec<QueueCommand>, CliError> {
+    ) -> Result<Vec<QueueCommand>, RestoreError> {
         let (mut removals, mut after) = (Vec::new(), None);
         loop {
-            let (jobs, next) = list_jobs(view, time_ms, after).map_err(refused)?;
+            let (jobs, next) = list_jobs(view, time_ms, after).map_err(failed)?;
             for job in jobs {
                 let call = queue_query::message(job.id.message);
-                let Some(message) = read_queue(view, time_ms, call).map_err(refused)? else {
+                let Some(message) = read_queue(view, time_ms, call).map_err(failed)? else {
                     continue;
                 };
                 // A bounce must not put a damaged original back into the queue.
                 let is_original_lost = match kept_original_body(view, job.id.message) {
                     Ok(Some(hash)) => self.is_lost(view, &hash)?,
                     Ok(None) => false,
-                    Err(error) => return Err(refused(error)),
+                    Err(error) => return Err(failed(error)),
                 };
                 if is_original_lost || self.is_lost(view, &message.hash)? {
                     let loss = format!(
@@ -171,7 +171,7 @@ impl LostChunks {
 }
 
 /// Purges all expunged or expired data. One cleanup command purges only a part, so it is repeated.
-fn finish_cleanup(view: &mut StateView<'_>, time_ms: i64) -> Result<(), CliError> {
+fn finish_cleanup(view: &mut StateView<'_>, time_ms: i64) -> Result<(), RestoreError> {
     while let (_, true) = apply(view, time_ms, &ShardCommand::Tick)? {}
     Ok(())
 }

@@ -2,8 +2,7 @@
 
 use std::{ops::ControlFlow, sync::mpsc, thread};
 
-use mailrook_admin_api::{RestoreStep, RestoredUidl, restore_calls};
-use mailrook_admin_cli::{CliError, counted};
+use mailrook_admin_api::{RestoreStep, RestoredUidl, counted, restore_calls};
 use mailrook_store_api::{
     default_mailboxes,
     shard::{MailboxInfo, StoredUidl},
@@ -16,8 +15,8 @@ use super::{
     account_state::{AccountState, PastMailbox, PastMessage},
     batch::{BATCHES_AHEAD, BatchQueue, EncodedBatch, MessageBatch, enqueue},
     comparison::{MessageMark, Presence, PresentMessages},
+    error::RestoreError,
     live_account::{LiveAccount, UNFINISHED},
-    progress::Progress,
     shares::PastShares,
 };
 
@@ -29,7 +28,6 @@ pub(super) struct MailTransfer<'a, 'c> {
     pub(super) target: &'a mut LiveAccount<'c>,
     /// True if the account is newly created and not yet in use.
     pub(super) is_staged: bool,
-    pub(super) progress: &'a Progress<'a>,
     pub(super) report: &'a mut AccountReport,
 }
 
@@ -40,7 +38,7 @@ impl MailTransfer<'_, '_> {
         mut self,
         had: &[PastMailbox],
         present: PresentMessages,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), RestoreError> {
         if self.is_staged {
             self.discard_unknown(had)?;
         }
@@ -57,7 +55,7 @@ impl MailTransfer<'_, '_> {
     }
 
     /// Names the new grantees of the whole account, from whom no mailbox can be hidden.
-    fn note_account_shares(&mut self) -> Result<(), CliError> {
+    fn note_account_shares(&mut self) -> Result<(), RestoreError> {
         let inbox = MailboxName::inbox();
         if self.report.restored() == 0 || !self.target.mailboxes.contains(inbox.as_str()) {
             return Ok(());
@@ -72,7 +70,11 @@ impl MailTransfer<'_, '_> {
     }
 
     /// Notes the shares that the mailbox `name` lacks, and returns its additional readers.
-    fn compare_shares(&mut self, past: &PastMailbox, name: &str) -> Result<Vec<String>, CliError> {
+    fn compare_shares(
+        &mut self,
+        past: &PastMailbox,
+        name: &str,
+    ) -> Result<Vec<String>, RestoreError> {
         let live = match self.target.mailboxes.contains(name) {
             true => self.target.shares(name)?.0,
             false => Vec::new(),
@@ -108,7 +110,7 @@ impl MailTransfer<'_, '_> {
 
     /// Removes the default mailboxes of a new account, unless the backed-up account had them with
     /// the same special use.
-    fn discard_unknown(&mut self, had: &[PastMailbox]) -> Result<(), CliError> {
+    fn discard_unknown(&mut self, had: &[PastMailbox]) -> Result<(), RestoreError> {
         for default in default_mailboxes() {
             let is_known = |of: &PastMailbox| {
                 of.info.name == default.name && of.info.special_use == default.special_use
@@ -126,7 +128,7 @@ impl MailTransfer<'_, '_> {
         &mut self,
         mailbox: &PastMailbox,
         presence: &[Presence],
-    ) -> Result<(), CliError> {
+    ) -> Result<(), RestoreError> {
         let selection = self.restore.selection;
         let mut missing: Vec<&PastMessage> = Vec::new();
         for (message, presence) in mailbox.messages.iter().zip(presence) {
@@ -179,7 +181,7 @@ impl MailTransfer<'_, '_> {
         is_gone: bool,
         missing: &[&PastMessage],
         result: &mut MailboxResult,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), RestoreError> {
         let (info, name) = (&mailbox.info, result.name.clone());
         // A deleted mailbox gets its name back only when it is complete, so that later messages
         // have higher UIDs.
@@ -213,7 +215,7 @@ impl MailTransfer<'_, '_> {
             self.target.step(RestoreStep::Discard {
                 mailbox: unfinished,
             })?;
-            return Err(CliError::Refused(format!(
+            return Err(RestoreError::Refused(format!(
                 "{name} would inherit the shares of its parent: run the restore again, on an \
                  upgraded node"
             )));
@@ -240,7 +242,7 @@ impl MailTransfer<'_, '_> {
     }
 
     /// Sends the POP3 UIDLs that the INBOX messages had on their previous server.
-    fn send_uidls(&self, inbox: &MailboxInfo) -> Result<(), CliError> {
+    fn send_uidls(&self, inbox: &MailboxInfo) -> Result<(), RestoreError> {
         let restored = |stored: &StoredUidl| RestoredUidl {
             uid: stored.uid,
             order: stored.order,
@@ -259,16 +261,16 @@ impl MailTransfer<'_, '_> {
         info: &MailboxInfo,
         to: &str,
         messages: &[&PastMessage],
-    ) -> Result<(usize, Vec<String>), CliError> {
+    ) -> Result<(usize, Vec<String>), RestoreError> {
         let target = &*self.target;
         thread::scope(|scope| {
             let (batches, to_send) = mpsc::sync_channel::<Option<EncodedBatch>>(BATCHES_AHEAD);
             let sending = scope.spawn(move || {
                 let sent = to_send.iter().flatten().map(|batch| {
                     target.check_lease()?;
-                    batch.send(target.context)
+                    batch.send(target.server)
                 });
-                sent.sum::<Result<usize, CliError>>()
+                sent.sum::<Result<usize, RestoreError>>()
             });
             let read = self.read(info, to, messages, &batches);
             drop(batches);
@@ -288,7 +290,7 @@ impl MailTransfer<'_, '_> {
         to: &str,
         messages: &[&PastMessage],
         batches: &BatchQueue,
-    ) -> Result<Vec<String>, CliError> {
+    ) -> Result<Vec<String>, RestoreError> {
         let new_batch = || MessageBatch::new(&self.target.address, to);
         let (mut batch, mut lost, mut done) = (new_batch(), Vec::new(), 0);
         self.state
@@ -304,7 +306,7 @@ impl MailTransfer<'_, '_> {
                         return Ok(ControlFlow::Break(()));
                     }
                     let text = format!("{}: {done} of {} messages", info.name, messages.len());
-                    self.progress.show(&text);
+                    self.restore.observer.progress(&text);
                 }
                 batch.push(message.entry.uid, stored);
                 Ok(ControlFlow::Continue(()))

@@ -1,4 +1,4 @@
-//! `mailrook restore mbox`: exports mail from a backup as mbox files, without a server.
+//! Export of mail from a backup as mbox files.
 
 use std::{
     fs::{DirBuilder, File},
@@ -8,80 +8,24 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use clap::Args;
-use mailrook_admin_cli::{CliError, Context, counted, table};
 use mailrook_kv::{KeySpace, prefix_end};
 use mailrook_mailbox::account_keys;
 use mailrook_migrate_formats::mbox::{folder_path, write_plain};
 use mailrook_store_api::{copy_body_range, shard::BodySource};
 use mailrook_types::{AccountId, Address, ShardId};
-use serde_json::json;
 use tempfile::NamedTempFile;
 
 use super::{
-    SourceArguments,
     account_state::{AccountState, DirectoryState, PastMailbox, PastMessage},
+    error::RestoreError,
     live_directory::is_staging_address,
     losses::Losses,
-    selection::{Selection, SelectionArguments},
-    source::{GroupSource, ReadError},
+    selection::Selection,
+    source::GroupSource,
 };
-
-/// Arguments of `mailrook restore mbox`.
-#[derive(Debug, Args)]
-pub struct MboxArguments {
-    /// Address of the account at the time of the backup; omit to export all accounts
-    #[arg(value_parser = Address::parse)]
-    address: Option<Address>,
-    /// Output directory: one subdirectory per account, one file per mailbox
-    #[arg(long, value_name = "DIR")]
-    to: PathBuf,
-    #[command(flatten)]
-    source: SourceArguments,
-    #[command(flatten)]
-    selection: SelectionArguments,
-}
 
 /// Name of an account in the export, and its location in the backup.
 type ExportedAccount = (String, (ShardId, AccountId));
-
-/// Exports one account or all accounts.
-pub(super) fn run(arguments: &MboxArguments, context: &Context) -> Result<(), CliError> {
-    let (source, selection) = arguments.selection.open(&arguments.source, context)?;
-    let mut export = MboxExport::new(&source, &selection, &arguments.to);
-    let result = export.run(arguments.address.as_ref(), &source.target_time_text());
-    source.warn_if_short(context);
-    source.warn_of_damage(context);
-    result?;
-    let MboxExport { files, losses, .. } = export;
-    let count: usize = files.iter().map(|(_, count)| count).sum();
-    let file = |(path, count): &(PathBuf, usize)| json!({ "path": path.display().to_string(), "messages": count });
-    let reply = json!({
-        "moment": source.target_time().rfc3339(),
-        "files": files.iter().map(file).collect::<Vec<_>>(),
-        "not_restored": losses,
-    });
-    context.output.print(&reply, || {
-        let row =
-            |(path, count): &(PathBuf, usize)| vec![path.display().to_string(), count.to_string()];
-        let rows: Vec<_> = files.iter().map(row).collect();
-        format!(
-            "{}Exported {}, as the mail was {}.\n{}",
-            table(&["FILE", "MESSAGES"], &rows, ""),
-            counted(count as u64, "message", "messages"),
-            source.target_time_text(),
-            losses.text()
-        )
-    });
-    losses.check(count, false)?;
-    match count {
-        0 => Err(CliError::Refused(
-            "nothing was exported: no message matches. Try another --at, or --deleted-since"
-                .to_owned(),
-        )),
-        _ => Ok(()),
-    }
-}
 
 /// Export in progress.
 pub(super) struct MboxExport<'a> {
@@ -113,21 +57,23 @@ impl<'a> MboxExport<'a> {
         &mut self,
         address: Option<&Address>,
         target_time: &str,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), RestoreError> {
         let (source, selection) = (self.source, self.selection);
         for (name, place) in self.accounts(address, target_time)? {
             let exported = AccountState::salvage(source, place, selection.deleted_since, |state| {
                 self.losses.add_all(&name, &state.replay.problems);
                 for mailbox in selection.candidates(state)? {
                     match self.write_mailbox(&name, state, &mailbox) {
-                        Err(CliError::Refused(why)) => self.losses.add(&name, why),
+                        Err(RestoreError::Damaged(why) | RestoreError::Refused(why)) => {
+                            self.losses.add(&name, why)
+                        }
                         written => written?,
                     }
                 }
                 Ok(())
             });
             match exported {
-                Err(CliError::Refused(why)) => self.losses.add(&name, why),
+                Err(RestoreError::Damaged(why)) => self.losses.add(&name, why),
                 exported => exported?,
             }
         }
@@ -138,7 +84,7 @@ impl<'a> MboxExport<'a> {
         &mut self,
         address: Option<&Address>,
         target_time: &str,
-    ) -> Result<Vec<ExportedAccount>, CliError> {
+    ) -> Result<Vec<ExportedAccount>, RestoreError> {
         DirectoryState::salvage(self.source, |directory| {
             if directory.is_lost() && address.is_none() {
                 let loss = "all addresses, and accounts added after the snapshot; mail is exported by account id";
@@ -168,7 +114,7 @@ impl<'a> MboxExport<'a> {
 
     /// Finds the accounts by scanning the shards' record keys, which start with a tag and the
     /// account ID.
-    fn accounts_in_shards(&mut self) -> Result<Vec<ExportedAccount>, CliError> {
+    fn accounts_in_shards(&mut self) -> Result<Vec<ExportedAccount>, RestoreError> {
         let end = prefix_end(&account_keys(AccountId(u64::MAX)));
         let mut accounts = Vec::new();
         for shard in self
@@ -194,7 +140,7 @@ impl<'a> MboxExport<'a> {
                     },
                 );
                 match read {
-                    Err(ReadError::Damaged(cause)) => {
+                    Err(RestoreError::Damaged(cause)) => {
                         self.losses.add(format!("shard {shard}"), cause)
                     }
                     read => read?,
@@ -212,7 +158,7 @@ impl<'a> MboxExport<'a> {
         account: &str,
         state: &AccountState<'_>,
         mailbox: &PastMailbox,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), RestoreError> {
         let info = &mailbox.info;
         let selected = mailbox
             .messages
@@ -225,7 +171,7 @@ impl<'a> MboxExport<'a> {
         let levels = std::iter::once(account).chain(info.name.as_str().split('/'));
         let path = self.root.join(folder_path(levels));
         let failed = |error: io::Error| {
-            CliError::Refused(format!("cannot write {}: {error}", path.display()))
+            RestoreError::Refused(format!("cannot write {}: {error}", path.display()))
         };
         let (mut file, mut count) = (BufWriter::new(create_partial(&path).map_err(failed)?), 0);
         state.visit_stored(info.status.id, &messages, &mut |message, stored| {

@@ -4,7 +4,6 @@
 //! one has all of its mail. That need not be the shard that the directory names, because the
 //! groups' clocks and archives differ, and a recovered directory may have lost the cutover.
 
-use mailrook_admin_cli::CliError;
 use mailrook_kv::StateView;
 use mailrook_store_api::shard::{
     AccountMoveCommand, AccountMoveProgress, AccountMoveStage, AccountMoveStep, ShardCommand,
@@ -12,7 +11,10 @@ use mailrook_store_api::shard::{
 };
 use mailrook_types::AccountId;
 
-use super::{backup_command::refused, offline_commands};
+use super::{
+    error::{RestoreError, damaged},
+    offline_commands,
+};
 
 /// Progress of an account's last move on one shard; `None` if it never moved to or from there.
 #[derive(Clone, Copy, Default)]
@@ -25,9 +27,9 @@ impl LastMove {
         view: &mut StateView<'_>,
         account: AccountId,
         time_ms: i64,
-    ) -> Result<LastMove, CliError> {
+    ) -> Result<LastMove, RestoreError> {
         let query = shard_query::account_move_progress(account);
-        let progress = offline_commands::read_shard(&*view, time_ms, query).map_err(refused)?;
+        let progress = offline_commands::read_shard(&*view, time_ms, query).map_err(damaged)?;
         let (token, step) = match progress.map(|progress| (progress.token, progress.stage)) {
             Some((token, AccountMoveStage::Fenced(_))) => (token, AccountMoveStep::Return),
             Some((token, AccountMoveStage::Complete)) => (token, AccountMoveStep::Open),

@@ -1,6 +1,5 @@
 //! Commands and queries that a restore runs directly on a shard's state, bypassing the Raft log.
 
-use mailrook_admin_cli::CliError;
 use mailrook_kv::{
     ApplyError, KvError, KvWriteBatch, ReadView, StateMachine, StateView, WriteOp, WriteOverlay,
 };
@@ -10,6 +9,8 @@ use mailrook_store_api::shard::{
     ShardCommand, ShardCommandCall, ShardQueryCall, ShardReply, shard_command, shard_query,
 };
 use mailrook_types::{AccountId, OperationId, StoreClientId, UnexpectedReply};
+
+use super::error::RestoreError;
 
 /// Store client ID reserved for restores. The directory allocates IDs from 1 upward, and never
 /// reaches it.
@@ -77,9 +78,9 @@ pub(super) fn apply(
     view: &mut StateView<'_>,
     time_ms: i64,
     command: &ShardCommand,
-) -> Result<(ShardReply, bool), CliError> {
+) -> Result<(ShardReply, bool), RestoreError> {
     let executed = execute(&*view, time_ms, &command.encode());
-    let (reply, writes) = executed.map_err(|error| CliError::Refused(error.to_string()))?;
+    let (reply, writes) = executed.map_err(|error| RestoreError::Damaged(error.to_string()))?;
     let has_written = !writes.is_empty();
     commit(view, writes);
     Ok((reply, has_written))
@@ -90,7 +91,7 @@ pub(super) fn run<T>(
     view: &mut StateView<'_>,
     time_ms: i64,
     call: ShardCommandCall<T>,
-) -> Result<T, CliError> {
+) -> Result<T, RestoreError> {
     let (reply, _) = apply(view, time_ms, &call.request)?;
     Ok(call.decoder.decode(reply)?)
 }

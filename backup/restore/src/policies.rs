@@ -6,15 +6,17 @@
 use std::collections::{HashMap, HashSet};
 
 use mailrook_admin_api::{PolicyState, RestoredPolicy, RestoredSubject, Secret, restore_calls};
-use mailrook_admin_cli::CliError;
 use mailrook_store_api::meta::{
     PolicyKey, PolicyKind, PolicyRecord, PolicySelection, PolicySubject, meta_list, meta_query,
 };
 use mailrook_types::{AccountId, Address, Domain, LocalPart};
 
 use super::{
-    account::AccountRestore, backup_command::refused, current_names::CurrentNames,
-    live_directory::LiveDirectory, losses::Losses,
+    account::AccountRestore,
+    current_names::CurrentNames,
+    error::{RestoreError, damaged},
+    live_directory::LiveDirectory,
+    losses::Losses,
 };
 
 /// Report lines of a policy restore.
@@ -53,7 +55,7 @@ pub(super) fn restore_policies(
     user: &Address,
     subjects: &[PolicySubject],
     is_wanted: fn(&PolicyKey) -> bool,
-) -> Result<PolicyReport, CliError> {
+) -> Result<PolicyReport, RestoreError> {
     let mut records = Vec::new();
     let names = CurrentNames::load(restore.directory, restore.live)?;
     for subject in subjects.iter().flat_map(|now| names.past_subjects(now)) {
@@ -69,7 +71,7 @@ pub(super) fn restore_policies(
     }
     let mut transfer = PolicyTransfer {
         restore,
-        live: LiveDirectory::load(restore.context)?,
+        live: LiveDirectory::load(restore.server)?,
         names,
         located: HashMap::new(),
         scope: subjects.iter().collect(),
@@ -88,23 +90,19 @@ pub(super) fn restore_domain_policies(
     subjects: &[PolicySubject],
     is_wanted: fn(&PolicyKey) -> bool,
     losses: &mut Losses,
-) -> Result<(), CliError> {
+) -> Result<(), RestoreError> {
     let postmaster = Address {
         local: LocalPart::parse("postmaster").expect("postmaster is a valid local part"),
         domain: domain.clone(),
     };
     let report = restore_policies(restore, &postmaster, subjects, is_wanted)?;
     losses.add_all(domain, &report.losses);
-    if !report.notes.is_empty() {
-        let value = serde_json::json!({ "domain": domain, "notes": &report.notes });
-        let output = restore.context.output;
-        output.print(&value, || report.notes.join("\n"));
-    }
+    restore.observer.notes(domain, &report.notes);
     Ok(())
 }
 
 impl PolicyTransfer<'_> {
-    fn restore_record(&mut self, user: &Address, record: PolicyRecord) -> Result<(), CliError> {
+    fn restore_record(&mut self, user: &Address, record: PolicyRecord) -> Result<(), RestoreError> {
         let (key, mut parties, mut is_recreated) = (record.key, Vec::new(), false);
         for subject in key.subjects() {
             let subject = &self.names.subject(subject);
@@ -146,18 +144,18 @@ impl PolicyTransfer<'_> {
             kind: key.kind.0,
             owner: subjects
                 .next()
-                .ok_or_else(|| refused(format!("{what} has no owner")))?,
+                .ok_or_else(|| damaged(format!("{what} has no owner")))?,
             target: subjects.next(),
             name: key.name,
             value: Secret::new(String::from_utf8_lossy(&record.value).into_owned()),
         };
         let call = restore_calls::policy(user.clone(), Box::new(policy), is_recreated);
-        let verb = match self.restore.context.send(call) {
+        let verb = match self.restore.server.send(call) {
             Ok(PolicyState::Unchanged) => return Ok(()),
             Ok(PolicyState::Restored) => "Restored",
             Ok(PolicyState::Changed) => "Changed since the backup, and left unchanged",
             Ok(PolicyState::Missing) => "Removed since the backup, and not restored",
-            Err(CliError::Refused(why)) => {
+            Err(RestoreError::Refused(why)) => {
                 self.report.losses.push(format!("{what}: {why}"));
                 return Ok(());
             }
@@ -167,7 +165,7 @@ impl PolicyTransfer<'_> {
         Ok(())
     }
 
-    fn locate(&mut self, subject: &PolicySubject) -> Result<Located, CliError> {
+    fn locate(&mut self, subject: &PolicySubject) -> Result<Located, RestoreError> {
         if let Some(known) = self.located.get(subject) {
             return Ok(known.clone());
         }
@@ -194,7 +192,7 @@ impl PolicyTransfer<'_> {
         Ok(located)
     }
 
-    fn locate_account(&self, id: AccountId) -> Result<Located, CliError> {
+    fn locate_account(&self, id: AccountId) -> Result<Located, RestoreError> {
         let Some(record) = self.restore.directory.read(meta_query::account_by_id(id))? else {
             return Ok(Located {
                 name: format!("account {id}"),
@@ -203,8 +201,8 @@ impl PolicyTransfer<'_> {
             });
         };
         // The address may belong to someone else now, who must not inherit a grant.
-        let find = |live: &LiveDirectory| match live.locate(&record, self.restore.context) {
-            Err(CliError::Refused(_)) => Ok(None),
+        let find = |live: &LiveDirectory| match live.locate(&record, self.restore.server) {
+            Err(RestoreError::Refused(_)) => Ok(None),
             found => found,
         };
         Ok(Located {

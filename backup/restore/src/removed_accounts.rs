@@ -3,11 +3,12 @@
 
 use std::collections::HashSet;
 
-use mailrook_admin_cli::CliError;
 use mailrook_store_api::meta::AccountRecord;
 use mailrook_types::{Address, Timestamp};
 
-use super::{account_state::DirectoryState, point_in_time, source::GroupSource};
+use super::{
+    account_state::DirectoryState, error::RestoreError, point_in_time, source::GroupSource,
+};
 
 /// Account that was removed.
 #[derive(Clone)]
@@ -39,7 +40,7 @@ impl DirectoryState<'_> {
         &self,
         is_wanted: &dyn Fn(&Address) -> bool,
         limit: usize,
-    ) -> Result<Vec<RemovedAccount>, CliError> {
+    ) -> Result<Vec<RemovedAccount>, RestoreError> {
         let mut candidates: Vec<RemovedAccount> = self.removals.iter().rev().cloned().collect();
         // Compare by id, so that a renamed account does not count as removed.
         let mut ids: HashSet<_> = self.accounts()?.iter().map(|record| record.id).collect();
@@ -64,7 +65,7 @@ impl DirectoryState<'_> {
             };
             match DirectoryState::salvage(&*source, |past| past.accounts_between(start, end)) {
                 Ok(accounts) => candidates = accounts,
-                Err(CliError::Refused(_)) => {}
+                Err(RestoreError::Damaged(_) | RestoreError::Failed(_)) => {}
                 Err(error) => return Err(error),
             }
             period = Some(source);
@@ -77,7 +78,7 @@ impl DirectoryState<'_> {
         &self,
         start: Timestamp,
         end: Timestamp,
-    ) -> Result<Vec<RemovedAccount>, CliError> {
+    ) -> Result<Vec<RemovedAccount>, RestoreError> {
         let log_end = self.gap.as_ref().map(|gap| Timestamp(gap.position.time_ms));
         let remaining = self.accounts()?.into_iter().map(|record| RemovedAccount {
             record,

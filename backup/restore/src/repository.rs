@@ -9,7 +9,6 @@ use std::{
 };
 
 use chrono::NaiveDateTime;
-use mailrook_admin_cli::{CliError, Context};
 use mailrook_backup::{
     ArchivedEntry, BackupError, BackupReader, BackupTarget, GroupPosition, GroupReader, Identity,
     SnapshotId, SnapshotSummary,
@@ -18,7 +17,10 @@ use mailrook_cluster::{ImportPosition, ImportedEntry};
 use mailrook_kv::KeySpace;
 use mailrook_types::{ShardId, Timestamp};
 
-use super::source::{EntryVisitor, GroupSource, Period, ReadError, RecordVisitor};
+use super::{
+    error::RestoreError,
+    source::{EntryVisitor, GroupSource, Period, RecordVisitor},
+};
 
 /// Tolerated difference between the groups' archive positions while an archiving round is in
 /// progress.
@@ -55,19 +57,6 @@ struct SnapshotGroup {
     reader: OnceCell<GroupReader>,
 }
 
-fn refused(error: impl std::fmt::Display) -> CliError {
-    CliError::Refused(error.to_string())
-}
-
-/// Converts a repository error into a temporary outage or a permanent failure. After a permanent
-/// failure, a restore reports the mail as lost and continues.
-fn read_error(error: BackupError) -> CliError {
-    match error {
-        BackupError::Unreachable { .. } => CliError::Unreachable(error.to_string()),
-        _ => refused(error),
-    }
-}
-
 fn to_import(position: GroupPosition) -> ImportPosition {
     ImportPosition {
         index: position.index,
@@ -100,43 +89,25 @@ impl RepositorySource {
         target: &BackupTarget,
         identity: &Identity,
         until: Option<Timestamp>,
-    ) -> Result<RepositorySource, CliError> {
-        let reader = BackupReader::open(target, identity).map_err(refused)?;
+    ) -> Result<RepositorySource, RestoreError> {
+        let reader = BackupReader::open(target, identity)?;
         RepositorySource::read_by(reader, until)
-    }
-
-    /// Opens the backup using the local server's index cache, if there is a local
-    /// server.
-    pub(super) fn open_beside_server(
-        target: &BackupTarget,
-        identity: &Identity,
-        until: Option<Timestamp>,
-        context: &Context,
-    ) -> Result<RepositorySource, CliError> {
-        match context.config() {
-            Ok(config) => {
-                let copies = mailrook_backup_service::cache_dir(&config);
-                let reader = BackupReader::open_with_copies(target, identity, &copies);
-                RepositorySource::read_by(reader.map_err(refused)?, until)
-            }
-            Err(_) => RepositorySource::open(target, identity, until),
-        }
     }
 
     /// Like [`RepositorySource::open`], for a repository that is already open.
     pub(super) fn read_by(
         reader: BackupReader,
         until: Option<Timestamp>,
-    ) -> Result<RepositorySource, CliError> {
+    ) -> Result<RepositorySource, RestoreError> {
         let until_ms = until.map_or(i64::MAX, |until| until.0);
         let snapshot = reader.snapshot_before(until_ms);
-        let damaged = reader.damaged_snapshots().map_err(refused)?;
+        let damaged = reader.damaged_snapshots()?;
         let snapshot = snapshot.map_err(|error| match damaged.first() {
-            Some(damage) => refused(format!("{damage}; {error}")),
-            None => refused(error),
+            Some(damage) => RestoreError::Damaged(format!("{damage}; {error}")),
+            None => error.into(),
         })?;
         let mut source = RepositorySource {
-            complete_until: Timestamp(reader.complete_until_ms().map_err(refused)?),
+            complete_until: Timestamp(reader.complete_until_ms()?),
             reader: Rc::new(reader),
             damage: Rc::new(RefCell::new(
                 damaged.iter().map(ToString::to_string).collect(),
@@ -196,19 +167,14 @@ impl RepositorySource {
     pub(super) fn rewound(
         &self,
         since: Timestamp,
-        context: &Context,
-    ) -> Result<RepositorySource, CliError> {
-        if self.until.is_some_and(|until| until < since) {
-            return Err(CliError::Usage(
-                "--deleted-since must be earlier than --at".to_owned(),
-            ));
-        }
-        let snapshots = self.reader.snapshots().map_err(read_error)?;
+        warn: &dyn Fn(&str),
+    ) -> Result<RepositorySource, RestoreError> {
+        let snapshots = self.reader.snapshots()?;
         let before = snapshots
             .iter()
             .rfind(|of| of.recovery_point_ms() <= since.0);
         if let (None, Some(oldest)) = (before, snapshots.first()) {
-            context.output.warn(&format!(
+            warn(&format!(
                 "the backup starts at {}: earlier deletions are not included",
                 Timestamp(oldest.recovery_point_ms()).rfc3339()
             ));
@@ -217,7 +183,7 @@ impl RepositorySource {
     }
 
     /// Finds groups created after the snapshot, relying on consecutive shard numbers.
-    fn find_new_groups(&mut self) -> Result<(), CliError> {
+    fn find_new_groups(&mut self) -> Result<(), RestoreError> {
         while let Some((last, _)) = self.groups.last_key_value() {
             let (next, start) = (ShardId(last.0 + 1), ImportPosition::default());
             let mut is_there = false;
@@ -227,9 +193,9 @@ impl RepositorySource {
             });
             match read {
                 // A shard whose whole log is lost must be reported, not left out.
-                Err(ReadError::Damaged(_)) => {
+                Err(RestoreError::Damaged(_)) => {
                     is_there = self.skip_damage(next, start)?.is_some()
-                        || self.reader.expects_log(next.0).map_err(read_error)?;
+                        || self.reader.expects_log(next.0)?;
                 }
                 read => read?,
             }
@@ -261,14 +227,7 @@ impl RepositorySource {
         !self.damage.borrow().is_empty()
     }
 
-    /// Warns about the damaged files encountered, even if they caused no loss.
-    pub(super) fn warn_of_damage(&self, context: &Context) {
-        for warning in self.damage_warnings() {
-            context.output.warn(&warning);
-        }
-    }
-
-    /// Returns the warnings that [`RepositorySource::warn_of_damage`] prints.
+    /// Describes the damaged files encountered so far.
     pub(super) fn damage_warnings(&self) -> Vec<String> {
         let damage = self.damage.borrow();
         let more = "more files are damaged: `mailrook backup verify` lists them all";
@@ -276,21 +235,12 @@ impl RepositorySource {
         Vec::from_iter(damage.iter().take(DAMAGE_SHOWN).cloned().chain(more))
     }
 
-    /// Classifies an error as damage, which is recorded, or as a failure that may be transient.
-    fn classify(&self, error: BackupError) -> ReadError {
-        let text = error.to_string();
-        match error {
-            BackupError::Damaged { .. } | BackupError::Missing { .. } => {
-                self.damage.borrow_mut().insert(text.clone());
-                ReadError::Damaged(text)
-            }
-            BackupError::LogGap { .. } => ReadError::Damaged(text),
-            BackupError::WrongKey { .. }
-            | BackupError::OtherKey { .. }
-            | BackupError::Key(_)
-            | BackupError::MisdatedLog { .. } => ReadError::Failed(CliError::Refused(text)),
-            _ => ReadError::Failed(CliError::Unreachable(text)),
+    /// Converts an error, and records it for the warnings if it names a damaged file.
+    fn record(&self, error: BackupError) -> RestoreError {
+        if let BackupError::Damaged { .. } | BackupError::Missing { .. } = error {
+            self.damage.borrow_mut().insert(error.to_string());
         }
+        error.into()
     }
 
     /// Reads a batch of bodies, and bisects the keys to isolate damaged ones.
@@ -298,31 +248,23 @@ impl RepositorySource {
         &self,
         group: &GroupReader,
         keys: &[&[u8]],
-    ) -> Result<Vec<Option<Vec<u8>>>, CliError> {
+    ) -> Result<Vec<Option<Vec<u8>>>, RestoreError> {
         match group
             .stored_values(keys)
-            .map_err(|error| self.classify(error))
+            .map_err(|error| self.record(error))
         {
-            Err(ReadError::Damaged(_)) if keys.len() > 1 => {
+            Err(RestoreError::Damaged(_)) if keys.len() > 1 => {
                 let (first, second) = keys.split_at(keys.len() / 2);
                 let mut bodies = self.readable_bodies(group, first)?;
                 bodies.extend(self.readable_bodies(group, second)?);
                 Ok(bodies)
             }
-            Err(ReadError::Damaged(_)) => Ok(vec![None; keys.len()]),
-            read => Ok(read?),
+            Err(RestoreError::Damaged(_)) => Ok(vec![None; keys.len()]),
+            read => read,
         }
     }
 
-    /// Warns if the backup may be incomplete up to the target time, or if one group's log ends long
-    /// before another's.
-    pub(super) fn warn_if_short(&self, context: &Context) {
-        if let Some(warning) = self.shortfall() {
-            context.output.warn(&warning);
-        }
-    }
-
-    /// Returns the warning that [`RepositorySource::warn_if_short`] prints.
+    /// Returns a warning if the backup may be incomplete up to the target time.
     pub(super) fn shortfall(&self) -> Option<String> {
         let is_short = match self.until {
             Some(until) => until > self.complete_until,
@@ -339,16 +281,14 @@ impl RepositorySource {
     }
 
     /// Checks that every shard can be restored to the target time.
-    pub(super) fn check_recoverable(&self) -> Result<(), CliError> {
+    pub(super) fn check_recoverable(&self) -> Result<(), RestoreError> {
         let until_ms = self.until_ms();
-        self.reader.check_recoverable(until_ms).map_err(refused)
+        Ok(self.reader.check_recoverable(until_ms)?)
     }
 
-    /// Applies the configured backup rate limit to reads.
-    pub(super) fn limit_rate(&self, context: &Context) {
-        if let Ok(config) = context.config() {
-            self.reader.set_rate_limit(config.backup.rate_max.0);
-        }
+    /// Limits reads to this many bytes per second.
+    pub(super) fn set_rate_limit(&self, rate: u64) {
+        self.reader.set_rate_limit(rate);
     }
 
     /// String that uniquely identifies the backup and the target time.
@@ -363,8 +303,8 @@ impl RepositorySource {
         groups.map(|group| group.bytes).sum()
     }
 
-    fn group(&self, shard: ShardId) -> Result<Option<&GroupReader>, CliError> {
-        let missing = || refused(format!("the backup has no shard {shard}"));
+    fn group(&self, shard: ShardId) -> Result<Option<&GroupReader>, RestoreError> {
+        let missing = || RestoreError::Damaged(format!("the backup has no shard {shard}"));
         let group = self.groups.get(&shard).ok_or_else(missing)?;
         let (Some(group), Some(snapshot)) = (group, &self.snapshot) else {
             return Ok(None);
@@ -376,7 +316,7 @@ impl RepositorySource {
             .reader
             .base_snapshot(snapshot, shard.0, self.until_ms());
         let opened = base.and_then(|base| self.reader.group(&base, shard.0));
-        let opened = opened.map_err(read_error)?;
+        let opened = opened?;
         Ok(Some(group.reader.get_or_init(|| opened)))
     }
 }
@@ -386,7 +326,7 @@ impl GroupSource for RepositorySource {
         self.groups.keys().copied().collect()
     }
 
-    fn position(&self, shard: ShardId) -> Result<ImportPosition, CliError> {
+    fn position(&self, shard: ShardId) -> Result<ImportPosition, RestoreError> {
         let group = self.group(shard)?;
         Ok(group.map_or_else(ImportPosition::default, |group| to_import(group.position())))
     }
@@ -397,16 +337,20 @@ impl GroupSource for RepositorySource {
         space: KeySpace,
         (start, end): (&[u8], &[u8]),
         visit: RecordVisitor<'_>,
-    ) -> Result<(), ReadError> {
+    ) -> Result<(), RestoreError> {
         match self.group(shard)? {
             Some(group) => group
                 .records(space, start..end, visit)
-                .map_err(|error| self.classify(error)),
+                .map_err(|error| self.record(error)),
             None => Ok(()),
         }
     }
 
-    fn bodies(&self, shard: ShardId, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, CliError> {
+    fn bodies(
+        &self,
+        shard: ShardId,
+        keys: &[Vec<u8>],
+    ) -> Result<Vec<Option<Vec<u8>>>, RestoreError> {
         let Some(group) = self.group(shard)? else {
             return Ok(vec![None; keys.len()]);
         };
@@ -419,7 +363,7 @@ impl GroupSource for RepositorySource {
         shard: ShardId,
         position: ImportPosition,
         visit: EntryVisitor<'_>,
-    ) -> Result<(), ReadError> {
+    ) -> Result<(), RestoreError> {
         let from = to_group(position);
         let until_ms = self.until_ms();
         let (mut failed, mut is_stopped) = (None, false);
@@ -441,11 +385,11 @@ impl GroupSource for RepositorySource {
         };
         let read = self.reader.entries(shard.0, from, until_ms, &mut visit);
         if let Some(error) = failed {
-            return Err(error.into());
+            return Err(error);
         }
-        read.map_err(|error| self.classify(error))?;
+        read.map_err(|error| self.record(error))?;
         match &self.lost_snapshot {
-            Some(cause) if !is_stopped => Err(ReadError::Damaged(cause.clone())),
+            Some(cause) if !is_stopped => Err(RestoreError::Damaged(cause.clone())),
             _ => Ok(()),
         }
     }
@@ -454,27 +398,27 @@ impl GroupSource for RepositorySource {
         &self,
         shard: ShardId,
         position: ImportPosition,
-    ) -> Result<Option<ImportPosition>, CliError> {
+    ) -> Result<Option<ImportPosition>, RestoreError> {
         let next = self
             .reader
             .skip_damage(shard.0, to_group(position), self.until_ms());
-        Ok(next.map_err(|error| self.classify(error))?.map(to_import))
+        Ok(next.map_err(|error| self.record(error))?.map(to_import))
     }
 
-    fn older(&self) -> Result<Option<Box<dyn GroupSource>>, CliError> {
+    fn older(&self) -> Result<Option<Box<dyn GroupSource>>, RestoreError> {
         let Some(id) = &self.snapshot else {
             return Ok(None);
         };
         let snapshots = self
             .reader
             .snapshots()
-            .map_err(|error| self.classify(error))?;
+            .map_err(|error| self.record(error))?;
         let mut older = snapshots.iter().rev().skip_while(|of| of.id != *id);
         Ok(Some(Box::new(self.rebased(older.nth(1)))))
     }
 
-    fn previous_period(&self) -> Result<Option<Period>, CliError> {
-        let snapshots = self.reader.snapshots().map_err(read_error)?;
+    fn previous_period(&self) -> Result<Option<Period>, RestoreError> {
+        let snapshots = self.reader.snapshots()?;
         let is_own = |of: &SnapshotSummary| Some(&of.id) == self.snapshot.as_ref();
         let Some([previous, own]) = snapshots.windows(2).find(|pair| is_own(&pair[1])) else {
             return Ok(None);

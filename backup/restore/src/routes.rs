@@ -3,11 +3,13 @@
 use std::{collections::HashMap, fmt};
 
 use mailrook_admin_api::AdminRequest;
-use mailrook_admin_cli::{CliError, Context};
 use mailrook_store_api::meta::{DomainRecord, PolicySubject, meta_list};
 use mailrook_types::{Address, Domain};
 
-use super::{account_state::DirectoryState, live_directory::LiveDirectory};
+use super::{
+    account_state::DirectoryState, admin_connection::AdminConnection, error::RestoreError,
+    live_directory::LiveDirectory,
+};
 
 /// One target of an alias, or a catch-all.
 #[derive(Clone)]
@@ -59,19 +61,19 @@ impl Route {
     }
 
     /// Adds the route to the running cluster.
-    pub(super) fn add(&self, context: &Context) -> Result<RouteOutcome, CliError> {
+    pub(super) fn add(&self, server: &AdminConnection) -> Result<RouteOutcome, RestoreError> {
         let target = self.target.clone();
         let added = match self.from.clone() {
-            RouteSource::Alias(alias) => context
+            RouteSource::Alias(alias) => server
                 .send(AdminRequest::alias_add(alias, vec![target]))
                 .map(drop),
             RouteSource::CatchAll(domain) => {
-                context.send(AdminRequest::domain_catch_all(domain, Some(target)))
+                server.send(AdminRequest::domain_catch_all(domain, Some(target)))
             }
         };
         match added {
             Ok(()) => Ok(RouteOutcome::Added),
-            Err(CliError::Refused(why)) => Ok(RouteOutcome::Refused(format!("{self}: {why}"))),
+            Err(RestoreError::Refused(why)) => Ok(RouteOutcome::Refused(format!("{self}: {why}"))),
             Err(error) => Err(error),
         }
     }
@@ -116,12 +118,14 @@ pub(super) fn removed_aliases<'a>(
 }
 
 /// All domains in the backup.
-pub(super) fn past_domains(directory: &DirectoryState<'_>) -> Result<Vec<DomainRecord>, CliError> {
+pub(super) fn past_domains(
+    directory: &DirectoryState<'_>,
+) -> Result<Vec<DomainRecord>, RestoreError> {
     directory.list(meta_list::domains())
 }
 
 /// Returns all alias targets and catch-alls in the backup.
-pub(super) fn past_routes(directory: &DirectoryState<'_>) -> Result<Vec<Route>, CliError> {
+pub(super) fn past_routes(directory: &DirectoryState<'_>) -> Result<Vec<Route>, RestoreError> {
     let mut routes = Vec::new();
     for alias in directory.list(meta_list::aliases(None))? {
         routes.extend(alias.targets.into_iter().map(|target| Route {

@@ -6,7 +6,6 @@
 
 use std::ops::ControlFlow;
 
-use mailrook_admin_cli::CliError;
 use mailrook_cluster::GroupImport;
 use mailrook_store_api::{
     meta::AccountRecord,
@@ -22,8 +21,9 @@ use mailrook_types::{MailboxId, Uid, UidSet};
 
 use super::{
     account_state::{AccountState, PastMailbox, PastMessage},
-    cluster_import::{Progress, refused, write_error},
+    cluster_import::{Progress, write_error},
     contacts::past_cards,
+    error::{RestoreError, failed},
     losses::Losses,
     offline_commands::{OfflineOperations, execute},
     source::GroupSource,
@@ -43,7 +43,7 @@ pub(super) fn rebuild_shard(
     accounts: &[&AccountRecord],
     losses: &mut Losses,
     progress: Progress<'_>,
-) -> Result<(), CliError> {
+) -> Result<(), RestoreError> {
     let shard = group.shard();
     let position = source.position(shard)?;
     losses.add(
@@ -69,7 +69,9 @@ pub(super) fn rebuild_shard(
             Ok(writer.write_account(state, &contents))
         });
         match salvaged {
-            Err(CliError::Refused(why)) => losses.add(&record.address, format!("all mail: {why}")),
+            Err(RestoreError::Damaged(why)) => {
+                losses.add(&record.address, format!("all mail: {why}"))
+            }
             written => written??,
         }
     }
@@ -90,7 +92,7 @@ impl AccountWriter<'_> {
         &mut self,
         state: &AccountState<'_>,
         contents: &[PastMailbox],
-    ) -> Result<(), CliError> {
+    ) -> Result<(), RestoreError> {
         self.losses
             .add_all(&self.record.address, &state.replay.problems);
         // The server creates an account in its shard when it is first used.
@@ -121,8 +123,8 @@ impl AccountWriter<'_> {
         self.operate("quota", AccountOperation::Account(quota))
     }
 
-    fn write_contacts(&mut self, state: &AccountState<'_>) -> Result<(), CliError> {
-        let (batches, loss) = past_cards(state);
+    fn write_contacts(&mut self, state: &AccountState<'_>) -> Result<(), RestoreError> {
+        let (batches, loss) = past_cards(state)?;
         if let Some(loss) = loss {
             self.losses.add(&self.record.address, loss);
         }
@@ -136,16 +138,17 @@ impl AccountWriter<'_> {
         Ok(())
     }
 
-    fn write_sieve(&mut self, state: &AccountState<'_>) -> Result<(), CliError> {
+    fn write_sieve(&mut self, state: &AccountState<'_>) -> Result<(), RestoreError> {
         const SUBJECT: &str = "Sieve scripts, vacation and forwarding";
         let past = match state.sieve() {
             Ok(past) if past.sieve == AccountSieve::default() => return Ok(()),
             Ok(past) => past,
-            Err(error) => {
+            Err(RestoreError::Damaged(error)) => {
                 let loss = format!("{SUBJECT}: {error}");
                 self.losses.add(&self.record.address, loss);
                 return Ok(());
             }
+            Err(error) => return Err(error),
         };
         let scripts = past.sieve.scripts.iter().filter_map(|info| {
             Some(SieveChange::Put {
@@ -175,7 +178,7 @@ impl AccountWriter<'_> {
         &mut self,
         state: &AccountState<'_>,
         mailbox: &PastMailbox,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), RestoreError> {
         let (info, status) = (&mailbox.info, &mailbox.info.status);
         let begin = RestoredNumbers::Begin {
             uid_validity: status.uid_validity,
@@ -223,7 +226,7 @@ impl AccountWriter<'_> {
         &mut self,
         info: &MailboxInfo,
         numbers: RestoredNumbers,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), RestoreError> {
         let mailbox = MailboxRef::Name(info.name.clone());
         let subject = format!("UIDs of {}", info.name);
         self.operate(
@@ -236,7 +239,7 @@ impl AccountWriter<'_> {
         &mut self,
         info: &MailboxInfo,
         batch: Vec<(Uid, NewMessage)>,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), RestoreError> {
         if batch.is_empty() {
             return Ok(());
         }
@@ -253,13 +256,13 @@ impl AccountWriter<'_> {
     }
 
     /// Applies an operation. If it is refused, its `subject` is reported as lost.
-    fn operate(&mut self, subject: &str, operation: AccountOperation) -> Result<(), CliError> {
+    fn operate(&mut self, subject: &str, operation: AccountOperation) -> Result<(), RestoreError> {
         let call = self.operations.command(self.record.id, operation);
         let command = call.request.encode();
         let executed = self
             .group
             .read(|view| execute(view, self.time_ms, &command));
-        let (reply, writes) = executed.map_err(write_error)?.map_err(refused)?;
+        let (reply, writes) = executed.map_err(write_error)?.map_err(failed)?;
         let refusal = match call.decoder.decode(reply)? {
             Err(refusal) => Some(refusal.to_string()),
             Ok(AccountOperationReply::Sieve(Err(refusal))) => Some(format!("{refusal:?}")),

@@ -6,12 +6,14 @@ use std::{
     ops::{Bound, ControlFlow},
 };
 
-use mailrook_admin_cli::CliError;
 use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, prefix_end};
 use mailrook_mailbox::{BODY_RECORDS, chunk_part_keys, is_cleanup_key, message_body_key};
 use mailrook_types::ShardId;
 
-use super::source::{GroupSource, ReadError, RecordVisitor};
+use super::{
+    error::RestoreError,
+    source::{GroupSource, RecordVisitor},
+};
 
 /// Number of single lookups of body records after which all of the account's are loaded in one scan.
 /// They are scattered over the shard, and each lookup costs several requests to the repository.
@@ -33,7 +35,7 @@ impl LoadedRecords {
         source: &dyn GroupSource,
         shard: ShardId,
         prefix: &[u8],
-    ) -> Result<LoadedRecords, ReadError> {
+    ) -> Result<LoadedRecords, RestoreError> {
         let load = |space| {
             // Building the map from sorted records needs no search for each of them.
             let mut records = Vec::new();
@@ -68,7 +70,7 @@ pub(super) struct BackupView<'a> {
     body_records: RefCell<Records>,
     body_lookups: Cell<usize>,
     /// User-facing error of the last failed read.
-    failure: RefCell<Option<CliError>>,
+    failure: RefCell<Option<RestoreError>>,
     /// Error of the last damaged record that was treated as absent.
     damage: RefCell<Option<String>>,
 }
@@ -92,11 +94,11 @@ impl<'a> BackupView<'a> {
         self.damage.take()
     }
 
-    fn tolerate_damage(&self, read: Result<(), ReadError>) -> Result<(), KvError> {
+    fn tolerate_damage(&self, read: Result<(), RestoreError>) -> Result<(), KvError> {
         match read {
             Ok(()) => {}
-            Err(ReadError::Damaged(cause)) => *self.damage.borrow_mut() = Some(cause),
-            Err(ReadError::Failed(error)) => return Err(self.failed(error)),
+            Err(RestoreError::Damaged(cause)) => *self.damage.borrow_mut() = Some(cause),
+            Err(error) => return Err(self.failed(error)),
         }
         Ok(())
     }
@@ -107,7 +109,7 @@ impl<'a> BackupView<'a> {
     }
 
     /// Prefetches a batch of body chunks with their parts. Returns for each key whether it exists.
-    pub(super) fn read_ahead(&self, keys: Vec<Vec<u8>>) -> Result<Vec<bool>, CliError> {
+    pub(super) fn read_ahead(&self, keys: Vec<Vec<u8>>) -> Result<Vec<bool>, RestoreError> {
         let read = self.source.bodies(self.shard, &keys)?;
         let found = read.iter().map(Option::is_some).collect();
         let mut parts: Vec<Vec<u8>> = read
@@ -149,19 +151,19 @@ impl<'a> BackupView<'a> {
             &mut visit,
         ) {
             // The records after the damage are looked up one by one.
-            Ok(()) | Err(ReadError::Damaged(_)) => Ok(()),
-            Err(ReadError::Failed(error)) => Err(self.failed(error)),
+            Ok(()) | Err(RestoreError::Damaged(_)) => Ok(()),
+            Err(error) => Err(self.failed(error)),
         }
     }
 
     /// Builds the user-facing error for a failed call that read through this view.
-    pub(super) fn explain(&self, error: impl std::fmt::Display) -> CliError {
+    pub(super) fn explain(&self, error: impl std::fmt::Display) -> RestoreError {
         let known = self.failure.borrow_mut().take();
-        known.unwrap_or_else(|| CliError::Refused(error.to_string()))
+        known.unwrap_or_else(|| RestoreError::Damaged(error.to_string()))
     }
 
     /// Saves the error, and returns a `KvError` that the state machine can propagate.
-    fn failed(&self, error: CliError) -> KvError {
+    fn failed(&self, error: RestoreError) -> KvError {
         let text = error.to_string();
         *self.failure.borrow_mut() = Some(error);
         KvError::Engine(text)

@@ -5,7 +5,6 @@
 //! no mail into a mailbox whose ACL has additional readers.
 
 use mailrook_admin_api::{MailboxShare, ShareGrantee};
-use mailrook_admin_cli::CliError;
 use mailrook_store_api::{
     delegation::{AccountShares, Share},
     meta::{AccountRecord, PolicyKind, PolicySelection, PolicySubject, meta_list, meta_query},
@@ -15,8 +14,10 @@ use mailrook_store_api::{
 use mailrook_types::{AccountId, Address, Rights};
 
 use super::{
-    account::AccountRestore, account_state::DirectoryState, backup_command::refused,
+    account::AccountRestore,
+    account_state::DirectoryState,
     current_names::CurrentNames,
+    error::{RestoreError, damaged},
 };
 
 /// Shares of a backed-up account, with grantees by their current addresses.
@@ -37,7 +38,7 @@ impl<'a> PastShares<'a> {
         restore: &'a AccountRestore<'a>,
         record: &AccountRecord,
         destination: &Address,
-    ) -> Result<PastShares<'a>, CliError> {
+    ) -> Result<PastShares<'a>, RestoreError> {
         let names = CurrentNames::load(restore.directory, restore.live)?;
         let mut shares = PastShares {
             restore,
@@ -60,7 +61,7 @@ impl<'a> PastShares<'a> {
         &self,
         past: &[AclEntry],
         live: &[MailboxShare],
-    ) -> Result<Vec<String>, CliError> {
+    ) -> Result<Vec<String>, RestoreError> {
         let mut readers = self.account_readers.clone();
         for entry in past.iter().filter(|entry| entry.rights.exposes_mail()) {
             readers.extend(self.grantee(entry.grantee)?);
@@ -83,7 +84,7 @@ impl<'a> PastShares<'a> {
         mailbox: &str,
         past: &[AclEntry],
         live: &[MailboxShare],
-    ) -> Result<Vec<String>, CliError> {
+    ) -> Result<Vec<String>, RestoreError> {
         let mut notes = Vec::new();
         for entry in past {
             let Some(grantee) = self.grantee(entry.grantee)? else {
@@ -104,7 +105,7 @@ impl<'a> PastShares<'a> {
         Ok(notes)
     }
 
-    fn grantee(&self, grantee: AclGrantee) -> Result<Option<ShareGrantee>, CliError> {
+    fn grantee(&self, grantee: AclGrantee) -> Result<Option<ShareGrantee>, RestoreError> {
         if grantee == AclGrantee::Anyone {
             return Ok(self.is_same_domain.then_some(ShareGrantee::Anyone));
         }
@@ -113,7 +114,7 @@ impl<'a> PastShares<'a> {
     }
 
     /// Finds the current address of an account or group; `None` if it has passed to a successor.
-    fn locate(&self, subject: &PolicySubject) -> Result<Option<ShareGrantee>, CliError> {
+    fn locate(&self, subject: &PolicySubject) -> Result<Option<ShareGrantee>, RestoreError> {
         let (directory, live) = (self.restore.directory, self.restore.live);
         let address = match self.names.subject(subject) {
             PolicySubject::Alias(group) => live.account(&group).is_none().then_some(group),
@@ -122,10 +123,10 @@ impl<'a> PastShares<'a> {
                     return Ok(None);
                 };
                 let record = self.names.record(*record);
-                match live.locate(&record, self.restore.context) {
+                match live.locate(&record, self.restore.server) {
                     // A removed account may still be restored under its address.
                     Ok(address) => address.or(Some(record.address)),
-                    Err(CliError::Refused(_)) => None,
+                    Err(RestoreError::Refused(_)) => None,
                     Err(error) => return Err(error),
                 }
             }
@@ -139,12 +140,12 @@ impl<'a> PastShares<'a> {
 pub(super) fn past_grants(
     directory: &DirectoryState<'_>,
     owner: AccountId,
-) -> Result<AccountShares, CliError> {
+) -> Result<AccountShares, RestoreError> {
     let owner = PolicySubject::Account(owner);
     let referring = meta_list::policies(PolicySelection::Referring(owner.clone()));
     (directory.list(referring)?.into_iter())
         .filter(|of| of.key.kind == PolicyKind::ACCOUNT_SHARE && of.key.owner == owner)
-        .map(|record| Stored::<Share>::try_from(record).map_err(refused))
+        .map(|record| Stored::<Share>::try_from(record).map_err(damaged))
         .collect()
 }
 

@@ -9,7 +9,6 @@ use mailrook_admin_api::{
     AccountSieveInfo, AdminCall, AdminRequest, ForwardingInfo, RestoreReply, RestoreStep,
     ScriptOwner, SieveScriptInfo, VacationInfo,
 };
-use mailrook_admin_cli::{CliError, list_scripts};
 use mailrook_store_api::{
     meta::meta_query,
     shard::{AccountSieve, Forwarding, SieveSnapshot, TargetBinding},
@@ -17,8 +16,12 @@ use mailrook_store_api::{
 use mailrook_types::{Address, Domain, Timestamp};
 
 use super::{
-    account::AccountRestore, account_report::AccountReport, account_state::AccountState,
-    backup_command::refused, live_account::LiveAccount, losses::Losses,
+    account::AccountRestore,
+    account_report::AccountReport,
+    account_state::AccountState,
+    error::{RestoreError, damaged},
+    live_account::LiveAccount,
+    losses::Losses,
 };
 
 /// Number of characters of a script name kept before a suffix is appended, so that the name stays
@@ -35,29 +38,30 @@ pub(super) struct SieveTransfer<'a> {
 }
 
 impl SieveTransfer<'_> {
-    pub(super) fn run(mut self, state: &AccountState<'_>) -> Result<(), CliError> {
+    pub(super) fn run(mut self, state: &AccountState<'_>) -> Result<(), RestoreError> {
         let past = match state.sieve() {
             Ok(past) if past.sieve == AccountSieve::default() => return Ok(()),
             Ok(past) => past,
-            Err(error) => {
+            Err(RestoreError::Damaged(error)) => {
                 let loss = format!("Sieve scripts, vacation and forwarding: {error}");
                 self.report.losses.push(loss);
                 return Ok(());
             }
+            Err(error) => return Err(error),
         };
         let live = self.live_sieve()?;
         self.add_scripts(&past, &live.scripts)?;
         self.set_settings(&past.sieve, &live)
     }
 
-    fn live_sieve(&self) -> Result<AccountSieveInfo, CliError> {
+    fn live_sieve(&self) -> Result<AccountSieveInfo, RestoreError> {
         if self.is_new {
             return Ok(AccountSieveInfo::default());
         }
         let address = self.target.address.clone();
         let (sieve, _) = self
             .restore
-            .context
+            .server
             .send(AdminRequest::sieve_show(address))?;
         Ok(*sieve)
     }
@@ -66,7 +70,7 @@ impl SieveTransfer<'_> {
         &mut self,
         past: &SieveSnapshot,
         live: &[SieveScriptInfo],
-    ) -> Result<(), CliError> {
+    ) -> Result<(), RestoreError> {
         let is_partial =
             !self.restore.selection.is_everything() || self.restore.into_folder.is_some();
         let past_names = Vec::from_iter(past.sieve.scripts.iter().map(|info| info.name.as_str()));
@@ -83,7 +87,7 @@ impl SieveTransfer<'_> {
             if name != info.name {
                 what += &format!(" as {name:?}, alongside the newer script");
             }
-            let missing = || refused(format!("the backup has no text for {what}"));
+            let missing = || damaged(format!("the backup has no text for {what}"));
             let script = STANDARD.encode(past.text(info.id).ok_or_else(missing)?);
             self.report.creates = true;
             self.send(&what, self.step(RestoreStep::Script { name, script }))?;
@@ -95,7 +99,7 @@ impl SieveTransfer<'_> {
         &mut self,
         past: &AccountSieve,
         live: &AccountSieveInfo,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), RestoreError> {
         let address = &self.target.address;
         if let Some(info) = past.active_script() {
             let digest = hex(info.digest);
@@ -134,7 +138,7 @@ impl SieveTransfer<'_> {
     }
 
     /// Returns the present addresses of the backed-up targets, without the accounts that are gone.
-    fn forwarding_targets(&mut self, past: &Forwarding) -> Result<Vec<Address>, CliError> {
+    fn forwarding_targets(&mut self, past: &Forwarding) -> Result<Vec<Address>, RestoreError> {
         let mut targets = Vec::new();
         for target in &past.targets {
             let current = match past.binding(target) {
@@ -151,17 +155,17 @@ impl SieveTransfer<'_> {
     }
 
     /// Returns `None` if the account was removed before the backup, or its address has a new owner.
-    fn locate_target(&self, binding: &TargetBinding) -> Result<Option<Address>, CliError> {
+    fn locate_target(&self, binding: &TargetBinding) -> Result<Option<Address>, RestoreError> {
         let (directory, live) = (self.restore.directory, self.restore.live);
         // Damage to the backup's directory is reported separately.
         let Ok(Some(record)) = directory.read(meta_query::account_by_id(binding.account)) else {
             return Ok(None);
         };
-        let address = match live.locate(&record, self.restore.context) {
+        let address = match live.locate(&record, self.restore.server) {
             Ok(Some(address)) => address,
             // The account may be restored next.
             Ok(None) => record.address,
-            Err(CliError::Refused(_)) => return Ok(None),
+            Err(RestoreError::Refused(_)) => return Ok(None),
             Err(error) => return Err(error),
         };
         let current = binding.address_of(address);
@@ -174,7 +178,7 @@ impl SieveTransfer<'_> {
     }
 
     /// Changes a setting of a recreated account. For an existing account, reports the difference.
-    fn change_setting<T>(&mut self, what: &str, call: AdminCall<T>) -> Result<(), CliError> {
+    fn change_setting<T>(&mut self, what: &str, call: AdminCall<T>) -> Result<(), RestoreError> {
         if self.is_new {
             return self.send(what, call);
         }
@@ -188,14 +192,14 @@ impl SieveTransfer<'_> {
     }
 
     /// Sends a call unless this is a dry run, and reports the outcome.
-    fn send<T>(&mut self, what: &str, call: AdminCall<T>) -> Result<(), CliError> {
+    fn send<T>(&mut self, what: &str, call: AdminCall<T>) -> Result<(), RestoreError> {
         if self.restore.dry_run {
             self.report.notes.push(format!("Missing: {what}."));
             return Ok(());
         }
-        match self.restore.context.send(call) {
+        match self.restore.server.send(call) {
             Ok(_) => self.report.notes.push(format!("Restored: {what}.")),
-            Err(CliError::Refused(why)) => self.report.losses.push(format!("{what}: {why}")),
+            Err(RestoreError::Refused(why)) => self.report.losses.push(format!("{what}: {why}")),
             Err(error) => return Err(error),
         }
         Ok(())
@@ -207,14 +211,14 @@ pub(super) fn restore_domain_scripts(
     restore: &AccountRestore<'_>,
     domain: &Domain,
     losses: &mut Losses,
-) -> Result<(), CliError> {
+) -> Result<(), RestoreError> {
     let past = restore
         .directory
         .read(meta_query::shared_scripts(Some(domain.clone())))?;
     let domain = restore.live.primary_domain(domain);
-    let (context, owner) = (restore.context, ScriptOwner::Domain(domain.clone()));
+    let (server, owner) = (restore.server, ScriptOwner::Domain(domain.clone()));
     let live = match !past.is_empty() && restore.live.has_domain(domain) {
-        true => list_scripts(&owner, context)?,
+        true => server.send(AdminRequest::sieve_list(owner.clone()))?,
         false => Vec::new(),
     };
     for script in past {
@@ -223,22 +227,22 @@ pub(super) fn restore_domain_scripts(
             Some(now) if now.digest == blake3::hash(&script.text).to_string() => continue,
             Some(_) => "Changed since the backup, and left unchanged",
             None if restore.dry_run => "Missing",
-            None => match context.send(AdminRequest::sieve_put(
+            None => match server.send(AdminRequest::sieve_put(
                 owner.clone(),
                 script.name,
                 STANDARD.encode(script.text),
             )) {
                 Ok(_) => "Restored",
-                Err(CliError::Refused(why)) => {
+                Err(RestoreError::Refused(why)) => {
                     losses.add(domain, format!("{what}: {why}"));
                     continue;
                 }
                 Err(error) => return Err(error),
             },
         };
-        let note = format!("{verb}: {what}.");
-        let value = serde_json::json!({ "domain": domain, "notes": [&note] });
-        context.output.print(&value, || note.clone());
+        restore
+            .observer
+            .notes(domain, &[format!("{verb}: {what}.")]);
     }
     Ok(())
 }

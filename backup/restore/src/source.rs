@@ -2,44 +2,21 @@
 
 use std::ops::ControlFlow;
 
-use mailrook_admin_cli::CliError;
 use mailrook_cluster::{ImportPosition, ImportedEntry};
 use mailrook_kv::KeySpace;
 use mailrook_types::{ShardId, Timestamp};
+
+use super::error::RestoreError;
 
 /// Callback for each record of a range.
 pub(super) type RecordVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
 /// Callback for each entry of a log.
 pub(super) type EntryVisitor<'a> =
-    &'a mut dyn FnMut(ImportedEntry) -> Result<ControlFlow<()>, CliError>;
+    &'a mut dyn FnMut(ImportedEntry) -> Result<ControlFlow<()>, RestoreError>;
 
 /// Times of two consecutive snapshots, and a source that covers the period between them.
 pub(super) type Period = ([Timestamp; 2], Box<dyn GroupSource>);
-
-/// Failure to read from a backup.
-#[derive(Debug)]
-pub(super) enum ReadError {
-    /// A file is damaged, truncated or missing. A retry does not help, and other files may be intact.
-    Damaged(String),
-    /// Any other failure, such as an unreachable bucket. Aborts the restore.
-    Failed(CliError),
-}
-
-impl From<CliError> for ReadError {
-    fn from(error: CliError) -> ReadError {
-        ReadError::Failed(error)
-    }
-}
-
-impl From<ReadError> for CliError {
-    fn from(error: ReadError) -> CliError {
-        match error {
-            ReadError::Damaged(cause) => CliError::Refused(cause),
-            ReadError::Failed(error) => error,
-        }
-    }
-}
 
 /// Backup of a cluster, read up to a target time.
 pub(super) trait GroupSource {
@@ -47,7 +24,7 @@ pub(super) trait GroupSource {
     fn shards(&self) -> Vec<ShardId>;
 
     /// Log position of the group's records in the snapshot.
-    fn position(&self, shard: ShardId) -> Result<ImportPosition, CliError>;
+    fn position(&self, shard: ShardId) -> Result<ImportPosition, RestoreError>;
 
     /// Visits the records with `start <= key < end`, ascending.
     fn visit_records(
@@ -56,10 +33,14 @@ pub(super) trait GroupSource {
         space: KeySpace,
         range: (&[u8], &[u8]),
         visit: RecordVisitor<'_>,
-    ) -> Result<(), ReadError>;
+    ) -> Result<(), RestoreError>;
 
     /// Values in [`KeySpace::Body`], in the order of their keys; `None` where one is missing or damaged.
-    fn bodies(&self, shard: ShardId, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, CliError>;
+    fn bodies(
+        &self,
+        shard: ShardId,
+        keys: &[Vec<u8>],
+    ) -> Result<Vec<Option<Vec<u8>>>, RestoreError>;
 
     /// Visits the entries after `position` up to the target time, without gaps.
     fn visit_entries(
@@ -67,7 +48,7 @@ pub(super) trait GroupSource {
         shard: ShardId,
         position: ImportPosition,
         visit: EntryVisitor<'_>,
-    ) -> Result<(), ReadError>;
+    ) -> Result<(), RestoreError>;
 
     /// Position at which the log resumes after the first corrupt or missing part following
     /// `position`; `None` if no entries follow.
@@ -75,19 +56,19 @@ pub(super) trait GroupSource {
         &self,
         _shard: ShardId,
         _position: ImportPosition,
-    ) -> Result<Option<ImportPosition>, CliError> {
+    ) -> Result<Option<ImportPosition>, RestoreError> {
         Ok(None)
     }
 
     /// Returns a source for the same target time, based on the previous snapshot. An empty state
     /// precedes the oldest snapshot.
-    fn older(&self) -> Result<Option<Box<dyn GroupSource>>, CliError> {
+    fn older(&self) -> Result<Option<Box<dyn GroupSource>>, RestoreError> {
         Ok(None)
     }
 
     /// Returns the period between the previous snapshot and this source's snapshot; `None` if there
     /// is no previous one.
-    fn previous_period(&self) -> Result<Option<Period>, CliError> {
+    fn previous_period(&self) -> Result<Option<Period>, RestoreError> {
         Ok(None)
     }
 }
@@ -96,17 +77,17 @@ pub(super) trait GroupSource {
 /// of `load`, and the source that was used unless it is `newest`.
 pub(super) fn newest_readable<T>(
     newest: &dyn GroupSource,
-    mut load: impl FnMut(&dyn GroupSource) -> Result<T, ReadError>,
-) -> Result<(T, Option<Box<dyn GroupSource>>), CliError> {
+    mut load: impl FnMut(&dyn GroupSource) -> Result<T, RestoreError>,
+) -> Result<(T, Option<Box<dyn GroupSource>>), RestoreError> {
     let mut older: Option<Box<dyn GroupSource>> = None;
     loop {
         let source = older.as_deref().unwrap_or(newest);
         match load(source) {
             Ok(loaded) => return Ok((loaded, older)),
-            Err(ReadError::Damaged(cause)) => {
-                older = Some(source.older()?.ok_or(CliError::Refused(cause))?);
+            Err(RestoreError::Damaged(cause)) => {
+                older = Some(source.older()?.ok_or(RestoreError::Damaged(cause))?);
             }
-            Err(ReadError::Failed(error)) => return Err(error),
+            Err(error) => return Err(error),
         }
     }
 }

@@ -4,7 +4,6 @@
 //! been revoked before the mail arrived, or be inherited by a mailbox that was private.
 
 use mailrook_admin_api::ShareGrantee;
-use mailrook_admin_cli::CliError;
 use mailrook_kv::StateView;
 use mailrook_store_api::{
     meta::{AccountRecord, PolicySubject, meta_query},
@@ -14,6 +13,7 @@ use mailrook_types::{Rights, RightsUpdate};
 
 use super::{
     account_state::{AccountState, DirectoryState},
+    error::RestoreError,
     losses::Losses,
     offline_commands::{OfflineOperations, run},
     shares::{past_grants, share_command},
@@ -27,7 +27,7 @@ pub(super) fn revoke_shares(
     directory: &DirectoryState<'_>,
     record: &AccountRecord,
     losses: &mut Losses,
-) -> Result<(), CliError> {
+) -> Result<(), RestoreError> {
     let grants = past_grants(directory, record.id)?;
     let mailboxes = AccountState::of_view(&*view, record.id).mailboxes()?;
     for info in mailboxes.mailboxes {
@@ -40,7 +40,7 @@ pub(super) fn revoke_shares(
                 rights: Rights::NONE,
             };
             run(view, time_ms, operations.command(record.id, revoke))?
-                .map_err(|refusal| CliError::Refused(refusal.to_string()))?;
+                .map_err(|refusal| RestoreError::Failed(refusal.to_string()))?;
             let named = match grants.subject_of(grantee) {
                 Some(PolicySubject::Account(id)) => directory
                     .read(meta_query::account_by_id(id))?

@@ -10,7 +10,6 @@ mod timelines;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mailrook_admin_cli::CliError;
 use mailrook_backup::{
     ArchivedEntry, BackupTarget, BackupWriter, GroupPosition, Identity, RepositorySecrets,
     SnapshotFacts,
@@ -44,8 +43,9 @@ use mailrook_types::{
 use super::{
     account_state::{AccountState, DirectoryState},
     cluster_import::{held_jobs, import_cluster},
+    error::RestoreError,
     repository::RepositorySource,
-    source::{EntryVisitor, GroupSource, ReadError, RecordVisitor},
+    source::{EntryVisitor, GroupSource, RecordVisitor},
 };
 
 /// Group that records its log.
@@ -250,7 +250,7 @@ impl GroupSource for TestCluster {
         self.groups.keys().copied().collect()
     }
 
-    fn position(&self, shard: ShardId) -> Result<ImportPosition, CliError> {
+    fn position(&self, shard: ShardId) -> Result<ImportPosition, RestoreError> {
         Ok(self.groups[&shard].backup.1)
     }
 
@@ -260,7 +260,7 @@ impl GroupSource for TestCluster {
         space: KeySpace,
         (start, end): (&[u8], &[u8]),
         visit: RecordVisitor<'_>,
-    ) -> Result<(), ReadError> {
+    ) -> Result<(), RestoreError> {
         let (records, _) = &self.groups[&shard].backup;
         records
             .scan(space, start, end, ScanDirection::Forward, visit)
@@ -268,7 +268,11 @@ impl GroupSource for TestCluster {
         Ok(())
     }
 
-    fn bodies(&self, shard: ShardId, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, CliError> {
+    fn bodies(
+        &self,
+        shard: ShardId,
+        keys: &[Vec<u8>],
+    ) -> Result<Vec<Option<Vec<u8>>>, RestoreError> {
         let (records, _) = &self.groups[&shard].backup;
         let get = |key: &Vec<u8>| records.get(KeySpace::Body, key).unwrap();
         Ok(keys.iter().map(get).collect())
@@ -279,7 +283,7 @@ impl GroupSource for TestCluster {
         shard: ShardId,
         position: ImportPosition,
         visit: EntryVisitor<'_>,
-    ) -> Result<(), ReadError> {
+    ) -> Result<(), RestoreError> {
         let log = self.groups[&shard].log.iter();
         let later = log.filter(|entry| entry.index > position.index);
         for entry in later.take_while(|entry| entry.time_ms <= self.until_ms) {

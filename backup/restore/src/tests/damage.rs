@@ -2,7 +2,6 @@
 
 use std::{cell::Cell, fs, ops::ControlFlow, path::Path, rc::Rc};
 
-use mailrook_admin_cli::CliError;
 use mailrook_backup::{BackupTarget, Identity};
 use mailrook_cluster::{DataDirImport, ImportPosition, import_folder};
 use mailrook_kv::{KeySpace, prefix_end};
@@ -23,12 +22,13 @@ use crate::{
     account_state::{AccountState, DirectoryState},
     cluster_import::import_cluster,
     contacts::past_cards,
+    error::RestoreError,
     losses::Losses,
     mbox::MboxExport,
     point_in_time,
     repository::RepositorySource,
     selection::Selection,
-    source::{EntryVisitor, GroupSource, ReadError, RecordVisitor},
+    source::{EntryVisitor, GroupSource, RecordVisitor},
 };
 
 #[derive(Clone, PartialEq)]
@@ -37,6 +37,8 @@ enum Damage {
     Body(Vec<u8>),
     /// The chunk with this key cannot be read for now.
     Outage(Vec<u8>),
+    /// The snapshot of each shard is encrypted for another key.
+    OtherKey,
     Records(AccountId),
     Entry(ShardId, u64),
 }
@@ -49,8 +51,8 @@ struct DamagedBackup {
     has_snapshot: bool,
 }
 
-fn damaged() -> ReadError {
-    ReadError::Damaged("a file is damaged".to_owned())
+fn damaged() -> RestoreError {
+    RestoreError::Damaged("a file is damaged".to_owned())
 }
 
 impl GroupSource for DamagedBackup {
@@ -58,7 +60,7 @@ impl GroupSource for DamagedBackup {
         self.cluster.shards()
     }
 
-    fn position(&self, shard: ShardId) -> Result<ImportPosition, CliError> {
+    fn position(&self, shard: ShardId) -> Result<ImportPosition, RestoreError> {
         match self.has_snapshot {
             true => self.cluster.position(shard),
             false => Ok(ImportPosition::default()),
@@ -71,9 +73,19 @@ impl GroupSource for DamagedBackup {
         space: KeySpace,
         range: (&[u8], &[u8]),
         visit: RecordVisitor<'_>,
-    ) -> Result<(), ReadError> {
+    ) -> Result<(), RestoreError> {
         if !self.has_snapshot {
             return Ok(());
+        }
+        if self.damage == Damage::OtherKey && shard != ShardId::META {
+            let [target, name, wanted, found] = ["backup", "pack", "a", "b"].map(str::to_owned);
+            return Err(mailrook_backup::BackupError::OtherKey {
+                target,
+                name,
+                wanted,
+                found,
+            }
+            .into());
         }
         if let Damage::Records(account) = self.damage
             && shard != ShardId::META
@@ -97,9 +109,13 @@ impl GroupSource for DamagedBackup {
         self.cluster.visit_records(shard, space, range, visit)
     }
 
-    fn bodies(&self, shard: ShardId, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, CliError> {
+    fn bodies(
+        &self,
+        shard: ShardId,
+        keys: &[Vec<u8>],
+    ) -> Result<Vec<Option<Vec<u8>>>, RestoreError> {
         if matches!(&self.damage, Damage::Outage(key) if keys.contains(key)) {
-            return Err(CliError::Unreachable("timeout".to_owned()));
+            return Err(RestoreError::Unavailable("timeout".to_owned()));
         }
         let bodies = keys.iter().zip(self.cluster.bodies(shard, keys)?);
         let is_intact =
@@ -114,7 +130,7 @@ impl GroupSource for DamagedBackup {
         shard: ShardId,
         position: ImportPosition,
         visit: EntryVisitor<'_>,
-    ) -> Result<(), ReadError> {
+    ) -> Result<(), RestoreError> {
         if position.index < self.cluster.position(shard)?.index {
             return Err(damaged());
         }
@@ -136,7 +152,7 @@ impl GroupSource for DamagedBackup {
         &self,
         shard: ShardId,
         position: ImportPosition,
-    ) -> Result<Option<ImportPosition>, CliError> {
+    ) -> Result<Option<ImportPosition>, RestoreError> {
         let (snapshot, index) = (self.cluster.position(shard)?, position.index + 1);
         Ok(Some(match position.index < snapshot.index {
             true => snapshot,
@@ -144,7 +160,7 @@ impl GroupSource for DamagedBackup {
         }))
     }
 
-    fn older(&self) -> Result<Option<Box<dyn GroupSource>>, CliError> {
+    fn older(&self) -> Result<Option<Box<dyn GroupSource>>, RestoreError> {
         let mut older = self.clone();
         older.has_snapshot = false;
         Ok(self
@@ -187,7 +203,7 @@ fn body_key(text: &str) -> Vec<u8> {
 /// Subjects of an account's messages, with `!` after those whose body is lost, their stored
 /// UIDLs, its ACLs, the sizes of its contact cards, its active script, vacation subject and
 /// forwarding.
-fn listing(state: &AccountState<'_>) -> Result<String, CliError> {
+fn listing(state: &AccountState<'_>) -> Result<String, RestoreError> {
     let mut subjects = Vec::new();
     for mailbox in state.contents()? {
         let messages: Vec<_> = mailbox.messages.iter().collect();
@@ -202,7 +218,7 @@ fn listing(state: &AccountState<'_>) -> Result<String, CliError> {
             Ok(())
         })?;
     }
-    let cards = past_cards(state).0.into_iter().flatten();
+    let cards = past_cards(state)?.0.into_iter().flatten();
     subjects.extend(cards.map(|card| format!("card:{}", card.content_len())));
     let past = state.sieve()?;
     let active = past.sieve.active.and_then(|id| past.text(id));
@@ -484,6 +500,15 @@ fn failed_mbox_export_leaves_no_file_and_can_be_repeated() {
 }
 
 #[test]
+fn wrong_key_stops_the_restore_and_is_no_loss() {
+    let source = with_damage(two_accounts().0, Damage::OtherKey);
+    let (dir, selection) = (tempfile::tempdir().unwrap(), Selection::default());
+    let mut export = MboxExport::new(&source, &selection, dir.path());
+    assert!(matches!(export.run(None, ""), Err(RestoreError::Failed(_))));
+    assert!(export.losses.is_empty());
+}
+
+#[test]
 fn incomplete_restore_ends_with_counts() {
     let mut losses = Losses::default();
     losses.add("a@example.test", "all mail");
@@ -637,5 +662,5 @@ fn an_outage_of_the_repository_is_not_a_refusal() {
     fs::remove_dir_all(folder.join("snapshots")).unwrap();
     fs::write(folder.join("snapshots"), "").unwrap();
     let error = source.previous_period().err().unwrap();
-    assert!(matches!(error, CliError::Unreachable(_)), "{error}");
+    assert!(matches!(error, RestoreError::Unavailable(_)), "{error}");
 }

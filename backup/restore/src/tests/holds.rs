@@ -13,8 +13,8 @@ use mailrook_types::Feature;
 
 use super::*;
 use crate::{
-    cluster::held_text,
     cluster_import::{list_jobs, records_hold_reasons},
+    command::held_text,
 };
 
 /// Restores a queue with one waiting job and one that a domain's rule holds. Returns the reasons of

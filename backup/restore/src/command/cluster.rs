@@ -11,11 +11,11 @@ use mailrook_control::NodeCredentialFiles;
 use mailrook_types::{NodeRole, ShardId, Timestamp};
 use serde_json::json;
 
-use super::{
-    PrepareDataDir, SourceArguments,
+use super::{PrepareDataDir, SourceArguments, backup::refused, progress::Progress};
+use crate::{
     account_state::{AccountState, DirectoryState},
     cluster_import::{HeldJob, held_jobs, import_cluster, records_hold_reasons},
-    progress::Progress,
+    error::{RestoreError, failed},
     repository::RepositorySource,
     source::GroupSource,
 };
@@ -54,7 +54,7 @@ pub(super) fn run(
     }
     check_new(&config)?;
     let reader = BackupReader::open_with_scratch(&target, &identity, &config.data_dir);
-    let source = RepositorySource::read_by(reader.map_err(refused)?, target_time)?;
+    let source = RepositorySource::read_by(reader.map_err(RestoreError::from)?, target_time)?;
     check_space(&config, &source)?;
     if arguments.dry_run {
         source.warn_of_damage(context);
@@ -76,10 +76,6 @@ pub(super) fn run(
     let result = restore(&config, &source, context);
     source.warn_of_damage(context);
     result
-}
-
-fn refused(error: impl std::fmt::Display) -> CliError {
-    CliError::Refused(error.to_string())
 }
 
 /// Fails if this machine already has a mail store.
@@ -170,7 +166,7 @@ fn restore(config: &Config, source: &RepositorySource, context: &Context) -> Res
             losses.text()
         )
     });
-    losses.check(restored, false)
+    Ok(losses.check(restored, false)?)
 }
 
 /// Counts the messages in all mailboxes of the restored cluster.
@@ -193,10 +189,10 @@ fn count_messages(import: &DataDirImport) -> Result<usize, CliError> {
     Ok(count)
 }
 
-fn mark_damaged(marker: &Path) -> Result<(), CliError> {
+fn mark_damaged(marker: &Path) -> Result<(), RestoreError> {
     let written = fs::write(marker, format!(" {}", Timestamp::now().0));
     let synced = written.and_then(|()| fs::File::open(marker)?.sync_all());
-    synced.map_err(|error| refused(format!("cannot write {}: {error}", marker.display())))
+    synced.map_err(|error| failed(format!("cannot write {}: {error}", marker.display())))
 }
 
 fn held_json(held: &HeldJob) -> serde_json::Value {
@@ -208,7 +204,7 @@ fn held_json(held: &HeldJob) -> serde_json::Value {
     })
 }
 
-pub(super) fn held_text(held: &[HeldJob], count: usize, has_reasons: bool) -> String {
+pub(crate) fn held_text(held: &[HeldJob], count: usize, has_reasons: bool) -> String {
     if count == 0 {
         return String::new();
     }

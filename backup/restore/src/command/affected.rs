@@ -9,11 +9,11 @@ use mailrook_admin_cli::{CliError, Context};
 use mailrook_store_api::meta::AccountRecord;
 use mailrook_types::Timestamp;
 
-use super::{
-    SourceArguments,
+use super::{SourceArguments, progress::Progress};
+use crate::{
     account_state::{AccountState, DirectoryState, PastMessage},
+    error::RestoreError,
     losses::Losses,
-    progress::Progress,
     repository::RepositorySource,
     source::GroupSource,
 };
@@ -40,7 +40,9 @@ pub fn find(
     for (done, record) in accounts.iter().enumerate() {
         progress.show(&format!("{done} of {} accounts read", accounts.len()));
         match read_account(&source, record, &mut losses) {
-            Err(CliError::Refused(why)) => losses.add(&record.address, format!("all mail: {why}")),
+            Err(RestoreError::Damaged(why)) => {
+                losses.add(&record.address, format!("all mail: {why}"))
+            }
             read => read?,
         }
     }
@@ -51,7 +53,7 @@ fn read_account(
     source: &dyn GroupSource,
     record: &AccountRecord,
     losses: &mut Losses,
-) -> Result<(), CliError> {
+) -> Result<(), RestoreError> {
     AccountState::salvage(source, (record.shard, record.id), None, |state| {
         losses.add_all(&record.address, &state.replay.problems);
         for mailbox in state.contents()? {

@@ -6,9 +6,10 @@ use mailrook_store_api::{meta::AccountRecord, shard::MailboxInfo};
 use mailrook_types::Address;
 use serde_json::json;
 
-use super::{
-    SourceArguments,
+use super::SourceArguments;
+use crate::{
     account_state::{AccountState, DirectoryState, PastMessage},
+    error::RestoreError,
     losses::Losses,
     repository::RepositorySource,
 };
@@ -66,7 +67,7 @@ fn list_account(
     mailbox: Option<&str>,
     losses: &mut Losses,
     context: &Context,
-) -> Result<(), CliError> {
+) -> Result<(), RestoreError> {
     let address = &record.address;
     AccountState::salvage(source, (record.shard, record.id), None, |state| {
         losses.add_all(address, &state.replay.problems);
@@ -80,7 +81,7 @@ fn list_account(
                 || name.eq_ignore_ascii_case("inbox") && info.name.as_str() == "INBOX"
         });
         let Some(wanted) = wanted else {
-            return Err(CliError::Refused(format!(
+            return Err(RestoreError::Failed(format!(
                 "{address} had no mailbox {name:?} at that time: omit the mailbox to list all mailboxes"
             )));
         };
@@ -89,7 +90,7 @@ fn list_account(
     })
 }
 
-fn list_accounts(directory: &DirectoryState<'_>, context: &Context) -> Result<(), CliError> {
+fn list_accounts(directory: &DirectoryState<'_>, context: &Context) -> Result<(), RestoreError> {
     let accounts = directory.accounts()?;
     let addresses: Vec<String> = accounts.iter().map(|of| of.address.to_string()).collect();
     context.output.print(&json!({ "accounts": addresses }), || {

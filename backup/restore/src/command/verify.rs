@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::{
     SourceArguments, affected,
-    backup_command::{is_configured, open, refused},
+    backup::{is_configured, open, refused},
     trial_restore,
 };
 

@@ -2,13 +2,14 @@
 
 use std::{sync::mpsc, thread, time::Duration};
 
-use mailrook_admin_cli::{CliError, Context, point_in_time, shard_name};
+use mailrook_admin_cli::{CliError, Context, shard_name};
 use mailrook_backup::BackupCatalog;
 use mailrook_cluster::ReplicaReport;
 use mailrook_types::{ShardId, Timestamp};
 use serde::Serialize;
 
-use super::backup_command::{refused, target};
+use super::backup::{refused, target};
+use crate::point_in_time;
 
 /// Timeout for reading the repository. It may have failed together with the lost nodes, and must
 /// not delay their recovery.

@@ -12,9 +12,7 @@ use std::{
 use chrono::{DateTime, SecondsFormat};
 use clap::{Args, Subcommand};
 use mailrook_admin_api::S3Access;
-use mailrook_admin_cli::{
-    self as admin_cli, CliError, Context, human_bytes, point_in_time, shard_name, table,
-};
+use mailrook_admin_cli::{self as admin_cli, CliError, Context, human_bytes, shard_name, table};
 use mailrook_backup::{BackupCatalog, BackupTarget, Identity, SnapshotSummary};
 use mailrook_backup_service::{SettingsError, configured_access};
 use mailrook_config::BackupConfig;
@@ -27,6 +25,7 @@ use super::{
     browse::{self, BrowseArguments},
     verify::{self, VerifyArguments},
 };
+use crate::point_in_time;
 
 /// Subcommands of `mailrook backup`.
 #[derive(Debug, Subcommand)]

@@ -1,0 +1,87 @@
+//! `mailrook restore account`: restores mail into a running cluster.
+
+use clap::Args;
+use mailrook_admin_cli::{CliError, Context};
+use mailrook_store_api::guest_access::{RESERVED_NAME_TEXT, is_reserved_name};
+use mailrook_types::{Address, MailboxName};
+
+use super::{SourceArguments, selection::SelectionArguments, terminal::Terminal};
+use crate::{
+    account::AccountRestore, account_state::DirectoryState, admin_connection::AdminConnection,
+    live_directory::LiveDirectory, losses::Losses,
+};
+
+/// Arguments of `mailrook restore account`.
+#[derive(Debug, Args)]
+pub struct AccountArguments {
+    /// Address of the account, either now or at the time of the backup
+    #[arg(value_parser = Address::parse)]
+    address: Address,
+    #[command(flatten)]
+    source: SourceArguments,
+    #[command(flatten)]
+    selection: SelectionArguments,
+    /// Restore the mail into this existing account
+    #[arg(long, value_name = "ADDRESS", value_parser = Address::parse)]
+    into: Option<Address>,
+    /// Restore a copy of the mailboxes under this folder, separate from existing mail
+    #[arg(long = "into-mailbox", alias = "into-folder", value_name = "MAILBOX", value_parser = parse_new_mailbox)]
+    into_folder: Option<MailboxName>,
+    /// Show what is missing without restoring it
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Parses the name of a mailbox that the restore creates.
+fn parse_new_mailbox(text: &str) -> Result<MailboxName, String> {
+    let name = MailboxName::parse(text).map_err(|error| error.to_string())?;
+    match is_reserved_name(&name) {
+        true => Err(RESERVED_NAME_TEXT.to_owned()),
+        false => Ok(name),
+    }
+}
+
+/// Runs `mailrook restore account`.
+pub(super) fn run(arguments: &AccountArguments, context: &Context) -> Result<(), CliError> {
+    let (source, selection) = arguments.selection.open(&arguments.source, context)?;
+    let server = &AdminConnection::new(context.client()?.clone());
+    let terminal = Terminal::new(&source, context);
+    let result = DirectoryState::salvage(&source, |directory| {
+        let mut losses = Losses::default();
+        directory.report(&mut losses)?;
+        let restore = AccountRestore {
+            source: &source,
+            directory,
+            live: &LiveDirectory::load(server)?,
+            selection: &selection,
+            into_folder: arguments.into_folder.as_ref(),
+            dry_run: arguments.dry_run,
+            server,
+            observer: &terminal,
+            monitor: None,
+        };
+        let (record, report) =
+            restore.restore_address(&arguments.address, arguments.into.as_ref())?;
+        terminal.progress.clear();
+        losses.add_all(&record.address, &report.losses);
+        source.warn_if_short(context);
+        report.print(&source, &losses, context);
+        losses.check(report.restored(), arguments.dry_run)?;
+        restore.check_empty_result(&record, &report, arguments.source.at.is_none())
+    });
+    drop(terminal);
+    source.warn_of_damage(context);
+    Ok(result?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn into_mailbox_refuses_the_shared_namespace() {
+        assert!(parse_new_mailbox("Restored/Other Users").is_ok());
+        let refused = parse_new_mailbox("Other Users/bob@example.org");
+        assert_eq!(refused, Err(RESERVED_NAME_TEXT.to_owned()));
+    }
+}

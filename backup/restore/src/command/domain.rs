@@ -1,0 +1,71 @@
+//! `mailrook restore domain`: restores a domain with its accounts and aliases into a running
+//! cluster.
+
+use clap::Args;
+use mailrook_admin_cli::{CliError, Context};
+use mailrook_types::Domain;
+use serde_json::json;
+
+use super::{SourceArguments, terminal::Terminal};
+use crate::{
+    account::AccountRestore,
+    account_state::DirectoryState,
+    admin_connection::AdminConnection,
+    domain::{restore_domain, warn_of_removed_accounts},
+    live_directory::LiveDirectory,
+    losses::Losses,
+    selection::Selection,
+};
+
+/// Arguments of `mailrook restore domain`.
+#[derive(Debug, Args)]
+pub struct DomainArguments {
+    /// Domain to restore
+    #[arg(value_parser = Domain::parse)]
+    domain: Domain,
+    #[command(flatten)]
+    source: SourceArguments,
+    /// Match accounts by their current address, even if they were recreated since the backup
+    #[arg(long)]
+    by_address: bool,
+    /// Show what is missing without restoring it
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Restores all accounts and aliases of a domain, continuing after individual failures.
+pub(super) fn run(arguments: &DomainArguments, context: &Context) -> Result<(), CliError> {
+    let source = arguments.source.open(context)?;
+    let domain = &arguments.domain;
+    let server = &AdminConnection::new(context.client()?.clone());
+    let terminal = Terminal::new(&source, context);
+    let result = DirectoryState::salvage(&source, |directory| {
+        let mut losses = Losses::default();
+        directory.report(&mut losses)?;
+        let restore = AccountRestore {
+            source: &source,
+            directory,
+            live: &LiveDirectory::load(server)?,
+            selection: &Selection::default(),
+            into_folder: None,
+            dry_run: arguments.dry_run,
+            server,
+            observer: &terminal,
+            monitor: None,
+        };
+        let result = restore_domain(&restore, domain, arguments.by_address, &mut losses);
+        terminal.progress.clear();
+        let searched = match arguments.source.at {
+            Some(_) => Ok(()),
+            None => warn_of_removed_accounts(&restore, domain),
+        };
+        source.warn_if_short(context);
+        if !losses.is_empty() {
+            let reply = json!({ "domain": domain, "not_restored": losses });
+            context.output.print(&reply, || losses.text());
+        }
+        losses.check(result?, arguments.dry_run).and(searched)
+    });
+    source.warn_of_damage(context);
+    Ok(result?)
+}

@@ -1,0 +1,50 @@
+//! Options that select an account's messages.
+
+use clap::Args;
+use mailrook_admin_cli::{CliError, Context};
+
+use super::SourceArguments;
+use crate::{repository::RepositorySource, selection::Selection};
+
+/// Options that select messages.
+#[derive(Debug, Args)]
+pub struct SelectionArguments {
+    /// Select only this mailbox and its children
+    #[arg(long = "mailbox", alias = "folder", value_name = "MAILBOX")]
+    folder: Option<String>,
+    /// Select only messages with these words in the subject or an address
+    #[arg(long, value_name = "WORDS")]
+    search: Option<String>,
+    /// Select only messages deleted between this time and --at, including those that arrived in
+    /// between
+    #[arg(long, value_name = "TIME")]
+    deleted_since: Option<String>,
+}
+
+impl SelectionArguments {
+    /// Opens the backup at a snapshot early enough to cover `--deleted-since`, if given.
+    pub(super) fn open(
+        &self,
+        arguments: &SourceArguments,
+        context: &Context,
+    ) -> Result<(RepositorySource, Selection), CliError> {
+        let since = self.deleted_since.as_ref();
+        let since = since.map(|text| arguments.parse_time(text, context));
+        let deleted_since = since.transpose()?;
+        let mut source = arguments.open(context)?;
+        if let Some(since) = deleted_since {
+            if arguments.at.is_some() && source.target_time() < since {
+                let text = "--deleted-since must be earlier than --at";
+                return Err(CliError::Usage(text.to_owned()));
+            }
+            source = source.rewound(since, &|text| context.output.warn(text))?;
+        }
+        let words = self.search.as_deref().unwrap_or_default().to_lowercase();
+        let selection = Selection {
+            folder: self.folder.clone(),
+            words: words.split_whitespace().map(str::to_owned).collect(),
+            deleted_since,
+        };
+        Ok((source, selection))
+    }
+}

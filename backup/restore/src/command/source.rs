@@ -1,0 +1,49 @@
+//! Local settings and warnings of the commands that read a backup.
+
+use mailrook_admin_cli::Context;
+use mailrook_backup::{BackupReader, BackupTarget, Identity};
+use mailrook_types::Timestamp;
+
+use crate::{error::RestoreError, repository::RepositorySource};
+
+impl RepositorySource {
+    /// Opens the backup using the local server's index cache, if there is a local
+    /// server.
+    pub(super) fn open_beside_server(
+        target: &BackupTarget,
+        identity: &Identity,
+        until: Option<Timestamp>,
+        context: &Context,
+    ) -> Result<RepositorySource, RestoreError> {
+        match context.config() {
+            Ok(config) => {
+                let copies = mailrook_backup_service::cache_dir(&config);
+                let reader = BackupReader::open_with_copies(target, identity, &copies);
+                RepositorySource::read_by(reader?, until)
+            }
+            Err(_) => RepositorySource::open(target, identity, until),
+        }
+    }
+
+    /// Warns about the damaged files encountered, even if they caused no loss.
+    pub(super) fn warn_of_damage(&self, context: &Context) {
+        for warning in self.damage_warnings() {
+            context.output.warn(&warning);
+        }
+    }
+
+    /// Warns if the backup may be incomplete up to the target time, or if one group's log ends long
+    /// before another's.
+    pub(super) fn warn_if_short(&self, context: &Context) {
+        if let Some(warning) = self.shortfall() {
+            context.output.warn(&warning);
+        }
+    }
+
+    /// Applies the configured backup rate limit to reads.
+    pub(super) fn limit_rate(&self, context: &Context) {
+        if let Ok(config) = context.config() {
+            self.set_rate_limit(config.backup.rate_max.0);
+        }
+    }
+}
