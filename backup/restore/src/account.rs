@@ -3,10 +3,9 @@
 //! The secret key never leaves this process, which rebuilds the account from the backup,
 //! compares it with the live account, and uploads what is missing.
 
-use mailrook_admin_api::counted;
 use mailrook_admin_server::RestoreMonitor;
 use mailrook_store_api::meta::{AccountRecord, PolicySubject};
-use mailrook_types::{Address, MailboxName, Timestamp};
+use mailrook_types::{Address, MailboxName};
 
 use super::{
     account_report::AccountReport,
@@ -175,7 +174,7 @@ impl AccountRestore<'_> {
                 mailboxes: Vec::new(),
                 selected: 0,
                 creates: destination.is_none(),
-                first_deletion: state.replay.deletions.first,
+                deletions: (state.replay.deletions.first).zip(state.replay.deletions.last),
                 notes: Vec::new(),
                 share_notes: Vec::new(),
                 losses: state.replay.problems.clone(),
@@ -247,47 +246,5 @@ impl AccountRestore<'_> {
             }
         }
         Ok(())
-    }
-
-    /// Fails if a restore found nothing to restore, in cases where the user probably chose the
-    /// wrong options.
-    pub(super) fn check_empty_result(
-        &self,
-        record: &AccountRecord,
-        report: &AccountReport,
-        is_at_end: bool,
-    ) -> Result<(), RestoreError> {
-        if report.missing() > 0 || report.creates {
-            return Ok(());
-        }
-        if is_at_end && self.selection.deleted_since.is_none() {
-            // The latest recovery point includes the deletion that the restore is meant to undo.
-            let selection = Selection {
-                deleted_since: Some(Timestamp(i64::MIN)),
-                ..self.selection.clone()
-            };
-            let search = AccountRestore {
-                selection: &selection,
-                dry_run: true,
-                ..*self
-            };
-            let deleted = search.run(record, Some(&report.address))?;
-            if let (count @ 1.., Some(first)) = (deleted.missing(), deleted.first_deletion) {
-                return Err(RestoreError::Refused(format!(
-                    "nothing was restored, because the latest recovery point includes the \
-                     deletion of {}. To undo the deletion, add --deleted-since {}",
-                    counted(count as u64, "message", "messages"),
-                    super::point_in_time::argument(first)
-                )));
-            }
-        }
-        match report.selected {
-            0 => Err(RestoreError::Refused(format!(
-                "nothing was restored: {} had no matching message {}. Try another --at, or --deleted-since",
-                record.address,
-                self.source.target_time_text()
-            ))),
-            _ => Ok(()),
-        }
     }
 }

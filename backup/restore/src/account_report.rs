@@ -30,7 +30,8 @@ pub(super) struct AccountReport {
     pub(super) selected: usize,
     /// True if the restore creates the account, or any of its mailboxes, contacts or Sieve scripts.
     pub(super) creates: bool,
-    pub(super) first_deletion: Option<Timestamp>,
+    /// Times of the first and the last deletion, with `--deleted-since`.
+    pub(super) deletions: Option<(Timestamp, Timestamp)>,
     /// Notes about addresses, aliases, contacts and Sieve, one sentence each.
     pub(super) notes: Vec<String>,
     /// Notes about shares, which the admin console shows too.
@@ -41,6 +42,11 @@ pub(super) struct AccountReport {
 impl AccountReport {
     pub(super) fn missing(&self) -> usize {
         self.mailboxes.iter().map(|of| of.missing).sum()
+    }
+
+    /// True if the restore found nothing to do.
+    pub(super) fn is_empty(&self) -> bool {
+        self.missing() == 0 && !self.creates
     }
 
     /// Number of messages that were restored, or would be without `--dry-run`.

@@ -31,6 +31,8 @@ pub(super) struct Deletions {
     acls: HashMap<MailboxId, Vec<AclEntry>>,
     /// Time at which the first message was removed.
     pub(super) first: Option<Timestamp>,
+    /// Time at which the last message was removed.
+    pub(super) last: Option<Timestamp>,
 }
 
 fn is_trash(mailbox: &MailboxInfo) -> bool {
@@ -86,6 +88,7 @@ impl Deletions {
             }
             for message in before.messages_in(&info, gone)? {
                 self.first.get_or_insert(time);
+                self.last = Some(time);
                 if !is_trash(&info) || !self.messages.contains_key(&message.entry.message) {
                     self.messages.insert(message.entry.message, (id, message));
                 }

@@ -20,6 +20,7 @@ mod contacts;
 mod current_names;
 mod deletions;
 mod domain;
+mod empty_result;
 mod error;
 mod folder_restorer;
 mod live_account;

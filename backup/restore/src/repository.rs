@@ -182,6 +182,26 @@ impl RepositorySource {
         Ok(self.rebased(before.or(snapshots.first())))
     }
 
+    /// Like [`GroupSource::previous_period`].
+    pub(super) fn period_before(
+        &self,
+    ) -> Result<Option<([Timestamp; 2], RepositorySource)>, RestoreError> {
+        let snapshots = self.reader.snapshots()?;
+        let is_own = |of: &SnapshotSummary| Some(&of.id) == self.snapshot.as_ref();
+        let Some([previous, own]) = snapshots.windows(2).find(|pair| is_own(&pair[1])) else {
+            return Ok(None);
+        };
+        let source = RepositorySource {
+            until: Some(Timestamp(own.recovery_point_ms())),
+            // No mail is restored from this source, so its damage is not reported.
+            damage: Rc::default(),
+            lost_snapshot: None,
+            ..self.rebased(Some(previous))
+        };
+        let times = [previous, own].map(|of| Timestamp(of.recovery_point_ms()));
+        Ok(Some((times, source)))
+    }
+
     /// Finds groups created after the snapshot, relying on consecutive shard numbers.
     fn find_new_groups(&mut self) -> Result<(), RestoreError> {
         while let Some((last, _)) = self.groups.last_key_value() {
@@ -418,19 +438,7 @@ impl GroupSource for RepositorySource {
     }
 
     fn previous_period(&self) -> Result<Option<Period>, RestoreError> {
-        let snapshots = self.reader.snapshots()?;
-        let is_own = |of: &SnapshotSummary| Some(&of.id) == self.snapshot.as_ref();
-        let Some([previous, own]) = snapshots.windows(2).find(|pair| is_own(&pair[1])) else {
-            return Ok(None);
-        };
-        let source: Box<dyn GroupSource> = Box::new(RepositorySource {
-            until: Some(Timestamp(own.recovery_point_ms())),
-            // No mail is restored from this source, so its damage is not reported.
-            damage: Rc::default(),
-            lost_snapshot: None,
-            ..self.rebased(Some(previous))
-        });
-        let times = [previous, own].map(|of| Timestamp(of.recovery_point_ms()));
-        Ok(Some((times, source)))
+        let period = self.period_before()?;
+        Ok(period.map(|(times, source)| (times, Box::new(source) as Box<dyn GroupSource>)))
     }
 }

@@ -652,14 +652,12 @@ fn empty_restore_suggests_the_deleted_since_option() {
     assert!(imap.tagged("g", "EXPUNGE").contains("g OK"));
 
     let restore = ["restore", "account", USER, "--key", &key];
-    until("the deletion in the archive", || {
-        let advice = node.run(&[&restore[..], &["--dry-run"]].concat()).2;
-        advice
-            .contains("deletion of 3 messages")
-            .then_some(())
-            .ok_or(advice.clone())
-    });
     let said = node.refused(&restore);
+    assert!(said.contains("deletion of 3 messages"), "{said}");
+    // A later snapshot does not hide the deletion.
+    node.done(&["backup", "create"]);
+    let said = node.refused(&restore);
+    assert!(said.contains("deletion of 3 messages"), "{said}");
     let (_, since) = said.split_once("--deleted-since ").unwrap();
     let since = since.split_whitespace().next().unwrap();
     node.done(&[&restore[..], &["--deleted-since", since]].concat());
@@ -668,6 +666,14 @@ fn empty_restore_suggests_the_deleted_since_option() {
     crate::backup_kills::wait_for_archive(node, chrono::Utc::now());
     let said = node.done(&[&restore[..], &["--deleted-since", since]].concat());
     assert!(said.contains("none of these are missing"), "{said}");
+
+    // A deletion is found at once.
+    append(&mut imap, "Sent", "recent");
+    for command in ["SELECT Sent", "STORE 1 +FLAGS (\\Deleted)", "CLOSE"] {
+        assert!(imap.tagged("h", command).contains("h OK"));
+    }
+    node.done(&[&restore[..], &["--deleted-since", since]].concat());
+    assert_eq!(message_count(node, USER, "Sent"), 1);
 }
 
 #[test]

@@ -3,9 +3,12 @@
 use clap::Args;
 use mailrook_admin_cli::{CliError, Context};
 use mailrook_store_api::guest_access::{RESERVED_NAME_TEXT, is_reserved_name};
-use mailrook_types::{Address, MailboxName};
+use mailrook_types::{Address, MailboxName, Timestamp};
 
-use super::{SourceArguments, selection::SelectionArguments, terminal::Terminal};
+use super::{
+    SourceArguments, archive_wait::wait_for_archive, selection::SelectionArguments,
+    terminal::Terminal,
+};
 use crate::{
     account::AccountRestore, account_state::DirectoryState, admin_connection::AdminConnection,
     live_directory::LiveDirectory, losses::Losses,
@@ -43,6 +46,7 @@ fn parse_new_mailbox(text: &str) -> Result<MailboxName, String> {
 
 /// Runs `mailrook restore account`.
 pub(super) fn run(arguments: &AccountArguments, context: &Context) -> Result<(), CliError> {
+    let started = Timestamp::now();
     let (source, selection) = arguments.selection.open(&arguments.source, context)?;
     let server = &AdminConnection::new(context.client()?.clone());
     let terminal = Terminal::new(&source, context);
@@ -67,7 +71,14 @@ pub(super) fn run(arguments: &AccountArguments, context: &Context) -> Result<(),
         source.warn_if_short(context);
         report.print(&source, &losses, context);
         losses.check(report.restored(), arguments.dry_run)?;
-        restore.check_empty_result(&record, &report, arguments.source.at.is_none())
+        if !report.is_empty() {
+            return Ok(());
+        }
+        if arguments.source.at.is_none() && selection.deleted_since.is_none() {
+            wait_for_archive(&arguments.source, started, context);
+            restore.check_no_deletions(&record, &report.address)?;
+        }
+        restore.check_selected(&record, &report)
     });
     drop(terminal);
     source.warn_of_damage(context);

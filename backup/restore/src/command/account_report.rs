@@ -53,7 +53,7 @@ impl AccountReport {
             cells.take(heads.len()).collect()
         };
         let rows: Vec<Vec<String>> = self.mailboxes.iter().map(row).collect();
-        table(heads, &rows, "There were no mailboxes.")
+        table(heads, &rows, "No mail matches.")
     }
 
     fn summary(&self) -> String {

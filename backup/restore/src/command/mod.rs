@@ -3,6 +3,7 @@
 mod account;
 mod account_report;
 mod affected;
+mod archive_wait;
 mod backup;
 mod browse;
 mod cluster;

@@ -2,8 +2,9 @@
 
 use clap::Args;
 use mailrook_admin_cli::{CliError, Context};
+use mailrook_types::Timestamp;
 
-use super::SourceArguments;
+use super::{SourceArguments, archive_wait::wait_for_archive};
 use crate::{repository::RepositorySource, selection::Selection};
 
 /// Options that select messages.
@@ -31,6 +32,13 @@ impl SelectionArguments {
         let since = self.deleted_since.as_ref();
         let since = since.map(|text| arguments.parse_time(text, context));
         let deleted_since = since.transpose()?;
+        if deleted_since.is_some() {
+            let now = Timestamp::now();
+            let until = arguments
+                .target_time(context)?
+                .map_or(now, |at| at.min(now));
+            wait_for_archive(arguments, until, context);
+        }
         let mut source = arguments.open(context)?;
         if let Some(since) = deleted_since {
             if arguments.at.is_some() && source.target_time() < since {
