@@ -74,6 +74,15 @@ pub enum RestoreStep {
         /// True to add the record if it is missing. An existing record is never replaced.
         add: bool,
     },
+    /// Reads or changes the mark of an object that a restore has recreated, and has not yet given
+    /// all its settings. The request's `user` need not exist.
+    Unfinished {
+        /// Key of the object, of up to 32 bytes.
+        object: String,
+        /// New state of the mark; omit to read it.
+        #[serde(default)]
+        set: Option<bool>,
+    },
     /// Compares backed-up contact cards with the account's current cards.
     Cards {
         cards: Vec<RestoredCard>,
@@ -89,6 +98,7 @@ impl RestoreStep {
             self,
             RestoreStep::List { .. }
                 | RestoreStep::FindRestored { .. }
+                | RestoreStep::Unfinished { set: None, .. }
                 | RestoreStep::Policy { add: false, .. }
                 | RestoreStep::Cards { add: false, .. }
         )
@@ -197,6 +207,8 @@ pub enum RestoreReply {
     /// ID of the account that was restored in place of a removed one; `None` if it was never
     /// restored.
     RestoredAs { id: Option<String> },
+    /// True if the object is marked as unfinished.
+    Unfinished(bool),
     /// Result of comparing or adding a policy record.
     Policy(PolicyState),
     /// Counts of backed-up contact cards: those that were missing from the account, those whose

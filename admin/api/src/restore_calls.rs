@@ -53,6 +53,12 @@ calls! {
         AdminReply::Restored { restored: RestoreReply::Policy(state) } => state,
     }
 
+    /// Returns true if an object is marked as unfinished, after applying `set`.
+    pub fn unfinished(user: Address, object: String, set: Option<bool>) -> bool {
+        AdminRequest::Restore { user, step: RestoreStep::Unfinished { object, set } };
+        AdminReply::Restored { restored: RestoreReply::Unfinished(is_marked) } => is_marked,
+    }
+
     /// Compares contact cards with the stored ones and, with `add`, restores them. Returns the
     /// numbers of cards that are missing, changed and without space.
     pub fn cards(user: Address, cards: Vec<RestoredCard>, add: bool) -> (u64, u64, u64) {

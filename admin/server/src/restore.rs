@@ -97,6 +97,9 @@ impl RequestHandler {
                 self.restore_policy(*policy, add).await?,
             ));
         }
+        if let RestoreStep::Unfinished { object, set } = step {
+            return self.unfinished_mark(&object, set).await;
+        }
         let account = self.known_account(user).await?;
         match step {
             RestoreStep::MarkRestored { origin } => {
@@ -159,7 +162,7 @@ impl RequestHandler {
                 subscribed,
             } => {
                 let uid_next = Uid::new(uid_next).ok_or_else(|| zero("UIDNEXT"))?;
-                let mut name = mailbox_name(&mailbox)?;
+                let name = mailbox_name(&mailbox)?;
                 if self.mailstore.has_feature(Feature::RestoredUids).await? {
                     let end = AccountOperation::RestoreNumbers {
                         mailbox: MailboxRef::Name(name.clone()),
@@ -167,20 +170,18 @@ impl RequestHandler {
                     };
                     self.operate(account.id, end).await?.map_err(refused)?;
                 }
-                if let Some(to) = rename_to {
-                    let to = mailbox_name(&to)?;
-                    let rename = AccountOperation::RenameMailbox {
-                        from: name,
-                        to: to.clone(),
-                    };
-                    self.operate(account.id, rename).await?.map_err(refused)?;
-                    name = to;
-                }
+                let rename_to = rename_to.as_deref().map(mailbox_name).transpose()?;
                 if subscribed {
+                    let name = rename_to.as_ref().unwrap_or(&name).clone();
                     let subscribe = AccountOperation::Subscribe { name, subscribed };
                     self.operate(account.id, subscribe)
                         .await?
                         .map_err(refused)?;
+                }
+                // Last, because a repeated restore takes a mailbox with its name for complete.
+                if let Some(to) = rename_to {
+                    let rename = AccountOperation::RenameMailbox { from: name, to };
+                    self.operate(account.id, rename).await?.map_err(refused)?;
                 }
                 restored(RestoreReply::Done)
             }
@@ -201,6 +202,7 @@ impl RequestHandler {
                 restored(RestoreReply::Done)
             }
             other @ (RestoreStep::Account { .. }
+            | RestoreStep::Unfinished { .. }
             | RestoreStep::Policy { .. }
             | RestoreStep::FindRestored { .. }) => {
                 Err(AdminError::Internal(format!("no handler for {other:?}")))
@@ -215,6 +217,17 @@ impl RequestHandler {
             directory: Arc::clone(&self.directory),
             tables: Arc::clone(&self.tables),
         }
+    }
+
+    async fn unfinished_mark(&self, object: &str, set: Option<bool>) -> AdminResult {
+        let name = format!("restore-unfinished-{object}");
+        let Some(is_marked) = set else {
+            let mark = self.directory.setting(&name).await?;
+            return restored(RestoreReply::Unfinished(mark.is_some()));
+        };
+        let value = is_marked.then(|| vec![1]);
+        self.change(MetaCommand::PutSetting { name, value }).await?;
+        restored(RestoreReply::Unfinished(is_marked))
     }
 
     async fn restore_uidls(&self, account: AccountId, uidls: Vec<RestoredUidl>) -> AdminResult {

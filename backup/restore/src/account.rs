@@ -3,8 +3,9 @@
 //! The secret key never leaves this process, which rebuilds the account from the backup,
 //! compares it with the live account, and uploads what is missing.
 
+use mailrook_admin_api::RestoredSubject;
 use mailrook_admin_server::RestoreMonitor;
-use mailrook_store_api::meta::{AccountRecord, PolicySubject};
+use mailrook_store_api::meta::{AccountRecord, PolicyKind, PolicySubject};
 use mailrook_types::{Address, MailboxName};
 
 use super::{
@@ -13,6 +14,7 @@ use super::{
     admin_connection::AdminConnection,
     comparison::PresentMessages,
     contacts::restore_contacts,
+    counterparts::Counterparts,
     current_names::CurrentNames,
     error::RestoreError,
     live_account::LiveAccount,
@@ -20,7 +22,8 @@ use super::{
     losses::Losses,
     mail_transfer::MailTransfer,
     observer::RestoreObserver,
-    policies::restore_policies,
+    policies::{restore_own_policies, restore_policies},
+    recreated::{Object, Recreated},
     repository::RepositorySource,
     routes::{Route, RouteOutcome, by_account, removed_aliases},
     selection::Selection,
@@ -34,6 +37,15 @@ const NEW_ID_NOTE: &str = "The restored account has a new ID. Mail that was queu
     accounts' forwarding to it with `mailrook account forward set`. If it received postmaster@ as \
     the domain's oldest account, add that address with `mailrook alias add`.";
 
+/// Policies that an account gets before it can log in or forward mail.
+const RESTRICTIONS: [PolicyKind; 5] = [
+    PolicyKind::DISABLEMENT,
+    PolicyKind::RULE,
+    PolicyKind::SENDING_HOLD,
+    PolicyKind::SENDING_LIMITS,
+    PolicyKind::SSO_SUBJECT,
+];
+
 /// Settings for restoring one or more accounts.
 #[derive(Clone, Copy)]
 pub(super) struct AccountRestore<'a> {
@@ -44,6 +56,7 @@ pub(super) struct AccountRestore<'a> {
     pub(super) into_folder: Option<&'a MailboxName>,
     pub(super) dry_run: bool,
     pub(super) server: &'a AdminConnection,
+    pub(super) recreated: &'a Recreated<'a>,
     pub(super) observer: &'a dyn RestoreObserver,
     /// Holder of the lease; set only if the restore runs inside a server.
     pub(super) monitor: Option<&'a RestoreMonitor>,
@@ -67,12 +80,13 @@ impl AccountRestore<'_> {
             let routes = routes.unwrap_or_default();
             self.restore_routes(&routes, &record, destination.as_ref(), &mut report)?;
             let mut subjects = vec![PolicySubject::Account(record.id)];
-            if destination.is_none() {
-                subjects.extend(removed_aliases(&routes, self.live));
+            if destination.is_none() || self.recreated.contains(Object::Account(&record)) {
+                subjects.extend(removed_aliases(&routes, self)?);
             }
             let policies = restore_policies(self, &record.address, &subjects, |_| true)?;
             report.notes.extend(policies.notes);
             report.losses.extend(policies.losses);
+            self.finish()?;
         }
         let addresses = [&record.address, address].map(Address::to_lowercase);
         for (address, loss) in directory.removals_since(self.selection.deleted_since) {
@@ -81,6 +95,36 @@ impl AccountRestore<'_> {
             }
         }
         Ok((record, report))
+    }
+
+    /// Ends the restore of all recreated objects.
+    pub(super) fn finish(&self) -> Result<(), RestoreError> {
+        match self.dry_run {
+            true => Ok(()),
+            false => self.recreated.finish(),
+        }
+    }
+
+    /// True if `destination` is the backed-up account, or is restored from it.
+    pub(super) fn is_own(
+        &self,
+        record: &AccountRecord,
+        destination: Option<&Address>,
+    ) -> Result<bool, RestoreError> {
+        Ok(destination.is_none()
+            || Counterparts::load(self)?.account(record.id)?.as_ref() == destination)
+    }
+
+    /// True if the account is to be recreated, or an interrupted restore has begun to.
+    pub(super) fn recreates(
+        &self,
+        record: &AccountRecord,
+        destination: Option<&Address>,
+    ) -> Result<bool, RestoreError> {
+        Ok(destination.is_none()
+            || !self.live.has_original(record)
+                && self.is_own(record, destination)?
+                && self.recreated.resume(Object::Account(record))?)
     }
 
     /// Finds the account in the backup. If the address has a live account, searches by id, because
@@ -135,6 +179,7 @@ impl AccountRestore<'_> {
     ) -> Result<AccountReport, RestoreError> {
         self.observer
             .progress(&format!("{}: reading the backup", record.address));
+        let is_recreated = self.recreates(record, destination)?;
         let (place, since) = ((record.shard, record.id), self.selection.deleted_since);
         AccountState::salvage(self.source, place, since, |state| {
             let had = self.selection.candidates(state)?;
@@ -173,7 +218,7 @@ impl AccountRestore<'_> {
                 dry_run: self.dry_run,
                 mailboxes: Vec::new(),
                 selected: 0,
-                creates: destination.is_none(),
+                creates: is_recreated,
                 deletions: (state.replay.deletions.first).zip(state.replay.deletions.last),
                 notes: Vec::new(),
                 share_notes: Vec::new(),
@@ -196,6 +241,9 @@ impl AccountRestore<'_> {
                 report: &mut report,
             };
             let mut result = transfer.run(&had, present);
+            if is_staged {
+                result = result.and_then(|()| self.restrict(record, &target.address, &mut report));
+            }
             let sieve = SieveTransfer {
                 restore: self,
                 target: &target,
@@ -206,6 +254,7 @@ impl AccountRestore<'_> {
             let (user, is_new) = (&target.address, destination.is_none());
             result = result.and_then(|()| restore_contacts(self, state, user, is_new, &mut report));
             if is_staged {
+                result = result.and_then(|()| self.recreated.begin(Object::Account(record)));
                 result = result.and_then(|()| target.publish(record, self.observer));
                 if result.is_err() && target.remove().is_err() {
                     self.observer.warn(&format!(
@@ -216,6 +265,23 @@ impl AccountRestore<'_> {
             }
             result.map(|()| report)
         })
+    }
+
+    /// Gives a staged account its [`RESTRICTIONS`].
+    fn restrict(
+        &self,
+        record: &AccountRecord,
+        staged: &Address,
+        report: &mut AccountReport,
+    ) -> Result<(), RestoreError> {
+        let subject = (
+            PolicySubject::Account(record.id),
+            RestoredSubject::Account(staged.clone()),
+        );
+        let name = record.address.to_string();
+        let notes = restore_own_policies(self, staged, subject, &name, &RESTRICTIONS)?;
+        report.notes.extend(notes);
+        Ok(())
     }
 
     /// Adds the aliases and catch-alls that were removed with an account. If the account still
@@ -231,15 +297,16 @@ impl AccountRestore<'_> {
         if destination.is_some_and(|address| *address != record.address) {
             return Ok(());
         }
+        let existed = destination.is_some() && !self.recreated.contains(Object::Account(record));
         for route in routes.iter().filter(|route| !route.exists(self.live)) {
-            if destination.is_some() || route.is_superseded(self.live) {
+            if existed || route.is_superseded(self.live) {
                 report.notes.push(format!(
                     "Changed since the backup, and left unchanged: {route}."
                 ));
             } else if self.dry_run {
                 report.notes.push(format!("Missing: {route}."));
             } else {
-                match route.add(self.server)? {
+                match route.add(self)? {
                     RouteOutcome::Added => report.notes.push(format!("Restored: {route}.")),
                     RouteOutcome::Refused(refusal) => report.losses.push(refusal),
                 }

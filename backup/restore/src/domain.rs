@@ -15,6 +15,7 @@ use super::{
     live_directory::{LiveDirectory, is_staging_address},
     losses::Losses,
     policies::restore_domain_policies,
+    recreated::Object,
     routes::{Route, RouteOutcome, RouteSource, by_account, past_domains, removed_aliases},
     sieve::restore_domain_scripts,
 };
@@ -53,19 +54,23 @@ pub(super) fn restore_domain(
     let names = CurrentNames::load(restore.directory, live)?;
     let domain = &names.domain(domain);
     restore_names(restore, &names, domain, losses)?;
+    let routes = names.routes(restore.directory)?;
+    let is_covered = |route: &&Route| {
+        route.target.domain == *domain
+            || matches!(&route.from, RouteSource::Alias(alias) if alias.domain == *domain)
+    };
+    let mut subjects = vec![PolicySubject::Domain(domain.clone())];
+    subjects.extend(removed_aliases(routes.iter().filter(is_covered), restore)?);
     // Removed aliases are restored completely, after the accounts. Existing aliases only regain
     // restored accounts as targets.
     let is_gone = |route: &Route| match &route.from {
-        RouteSource::Alias(alias) => alias.domain == *domain && live.alias(alias).is_none(),
+        RouteSource::Alias(alias) => {
+            alias.domain == *domain
+                && (live.alias(alias).is_none() || restore.recreated.contains(Object::Alias(alias)))
+        }
         RouteSource::CatchAll(of) => of == domain && live.catch_all(of).is_none(),
     };
-    let (gone, others): (Vec<Route>, Vec<Route>) = names
-        .routes(restore.directory)?
-        .into_iter()
-        .partition(is_gone);
-    let mut subjects = vec![PolicySubject::Domain(domain.clone())];
-    let leads_here = others.iter().filter(|route| route.target.domain == *domain);
-    subjects.extend(removed_aliases(gone.iter().chain(leads_here), live));
+    let (gone, others): (Vec<Route>, Vec<Route>) = routes.into_iter().partition(is_gone);
     let others = by_account(&others);
     // Current address of each account; `None` if it has none.
     let mut addresses: HashMap<Address, Option<Address>> = HashMap::new();
@@ -111,8 +116,10 @@ pub(super) fn restore_domain(
         }
         routes.push(route);
     }
+    routes.retain(|route| !route.exists(live));
     restore_routes(restore, routes, domain, losses)?;
     restore_domain_policies(restore, domain, &subjects, |_| true, losses)?;
+    restore.finish()?;
     Ok(restored)
 }
 
@@ -131,14 +138,18 @@ fn restore_names(
             restore.source.target_time_text()
         )));
     }
-    if !restore.dry_run && !restore.live.has_domain(domain) {
+    if restore.live.has_domain(domain) {
+        restore.recreated.resume(Object::Domain(domain))?;
+    } else if !restore.dry_run {
+        restore.recreated.begin(Object::Domain(domain))?;
         let without_keys = false;
         restore
             .server
             .send(AdminRequest::domain_add(domain.clone(), without_keys))?;
         warn_of_new_keys(domain, restore);
-        // The accounts may take hours. They receive mail meanwhile, and a repeated restore would
-        // take the missing settings of an existing domain for intended.
+    }
+    if !restore.dry_run && restore.recreated.contains(Object::Domain(domain)) {
+        // The accounts may take hours, and receive mail meanwhile.
         let own = [PolicySubject::Domain(domain.clone())];
         let needs_no_account = |key: &PolicyKey| key.target.is_none();
         restore_domain_policies(restore, domain, &own, needs_no_account, losses)?;
@@ -231,7 +242,7 @@ fn restore_routes(
     loop {
         let (count, mut refusals) = (routes.len(), Vec::new());
         for route in std::mem::take(&mut routes) {
-            match route.add(restore.server)? {
+            match route.add(restore)? {
                 RouteOutcome::Added => print("Restored", &route),
                 RouteOutcome::Refused(refusal) => {
                     refusals.push(refusal);

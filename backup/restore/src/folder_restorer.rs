@@ -21,6 +21,7 @@ use super::{
     error::{RestoreError, failed},
     live_directory::{LiveDirectory, is_same_account},
     losses::Losses,
+    recreated::Recreated,
     repository::RepositorySource,
     selection::Selection,
 };
@@ -72,6 +73,7 @@ impl FolderRestorer {
                 into_folder: task.into_folder.as_ref(),
                 dry_run: task.dry_run,
                 server,
+                recreated: &Recreated::new(server),
                 observer: monitor,
                 monitor: Some(monitor),
             };

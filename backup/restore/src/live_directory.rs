@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use mailrook_admin_api::{AccountInfo, AdminRequest, RESTORE_STAGING_PREFIX, restore_calls};
 use mailrook_store_api::meta::AccountRecord;
-use mailrook_types::{Address, Domain};
+use mailrook_types::{Address, Domain, LocalPart};
 
 use super::{admin_connection::AdminConnection, error::RestoreError};
 
@@ -71,6 +71,12 @@ impl LiveDirectory {
 
     fn account_by_id(&self, id: &str) -> Option<&AccountInfo> {
         self.accounts.get(self.addresses.get(id)?)
+    }
+
+    /// True if the backed-up account itself still exists.
+    pub(super) fn has_original(&self, record: &AccountRecord) -> bool {
+        let same = self.account_by_id(&record.id.to_string());
+        same.is_some_and(|account| is_same_account(account, record))
     }
 
     /// Targets of an alias.
@@ -157,4 +163,12 @@ pub(super) fn staging_address(record: &AccountRecord) -> Result<Address, Restore
 /// True for an address created by [`staging_address`].
 pub(super) fn is_staging_address(address: &Address) -> bool {
     address.to_string().starts_with(RESTORE_STAGING_PREFIX)
+}
+
+/// Address that stands for a domain in restore steps and in the audit log.
+pub(super) fn postmaster(domain: &Domain) -> Address {
+    Address {
+        local: LocalPart::parse("postmaster").expect("postmaster is a valid local part"),
+        domain: domain.clone(),
+    }
 }

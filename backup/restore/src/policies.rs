@@ -9,14 +9,16 @@ use mailrook_admin_api::{PolicyState, RestoredPolicy, RestoredSubject, Secret, r
 use mailrook_store_api::meta::{
     PolicyKey, PolicyKind, PolicyRecord, PolicySelection, PolicySubject, meta_list, meta_query,
 };
-use mailrook_types::{AccountId, Address, Domain, LocalPart};
+use mailrook_types::{AccountId, Address, Domain};
 
 use super::{
     account::AccountRestore,
+    counterparts::Counterparts,
     current_names::CurrentNames,
     error::{RestoreError, damaged},
-    live_directory::LiveDirectory,
+    live_directory::{LiveDirectory, postmaster},
     losses::Losses,
+    recreated::Object,
 };
 
 /// Report lines of a policy restore.
@@ -33,14 +35,15 @@ struct Located {
     name: String,
     /// Current subject; `None` if it does not exist in the running cluster.
     now: Option<RestoredSubject>,
-    /// True if the subject did not exist in the running cluster when the restore began.
+    /// True if the subject did not exist in the running cluster when the restore's first run began.
     was_absent: bool,
 }
 
 struct PolicyTransfer<'a> {
     restore: &'a AccountRestore<'a>,
     /// The directory after accounts and aliases were restored.
-    live: LiveDirectory,
+    live: &'a LiveDirectory,
+    counterparts: Counterparts<'a>,
     names: CurrentNames,
     located: HashMap<PolicySubject, Located>,
     /// Subjects that the restore covers.
@@ -69,9 +72,12 @@ pub(super) fn restore_policies(
     if records.is_empty() {
         return Ok(PolicyReport::default());
     }
+    let live = &LiveDirectory::load(restore.server)?;
+    let now = AccountRestore { live, ..*restore };
     let mut transfer = PolicyTransfer {
         restore,
-        live: LiveDirectory::load(restore.server)?,
+        live,
+        counterparts: Counterparts::load(&now)?,
         names,
         located: HashMap::new(),
         scope: subjects.iter().collect(),
@@ -91,14 +97,41 @@ pub(super) fn restore_domain_policies(
     is_wanted: fn(&PolicyKey) -> bool,
     losses: &mut Losses,
 ) -> Result<(), RestoreError> {
-    let postmaster = Address {
-        local: LocalPart::parse("postmaster").expect("postmaster is a valid local part"),
-        domain: domain.clone(),
-    };
-    let report = restore_policies(restore, &postmaster, subjects, is_wanted)?;
+    let report = restore_policies(restore, &postmaster(domain), subjects, is_wanted)?;
     losses.add_all(domain, &report.losses);
     restore.observer.notes(domain, &report.notes);
     Ok(())
+}
+
+/// Restores the records of these kinds that refer only to the subject `past`, which has just been
+/// recreated as `now`. Returns a note for each, in which the subject is called `name`.
+pub(super) fn restore_own_policies(
+    restore: &AccountRestore<'_>,
+    user: &Address,
+    (past, now): (PolicySubject, RestoredSubject),
+    name: &str,
+    kinds: &[PolicyKind],
+) -> Result<Vec<String>, RestoreError> {
+    let mut records = restore
+        .directory
+        .list(meta_list::policies(PolicySelection::Referring(past)))?;
+    records.retain(|of| of.key.target.is_none() && kinds.contains(&of.key.kind));
+    let mut notes = Vec::new();
+    for PolicyRecord { key, value, .. } in records {
+        let what = describe(key.kind, &key.name, &[name]);
+        let policy = RestoredPolicy {
+            kind: key.kind.0,
+            owner: now.clone(),
+            target: None,
+            name: key.name,
+            value: Secret::new(String::from_utf8_lossy(&value).into_owned()),
+        };
+        let call = restore_calls::policy(user.clone(), Box::new(policy), true);
+        if restore.server.send(call)? == PolicyState::Restored {
+            notes.push(format!("Restored: {what}."));
+        }
+    }
+    Ok(notes)
 }
 
 impl PolicyTransfer<'_> {
@@ -139,6 +172,15 @@ impl PolicyTransfer<'_> {
             self.report.notes.push(note);
             return Ok(());
         }
+        if is_recreated
+            && matches!(key.kind, PolicyKind::SEND_AS | PolicyKind::ACCOUNT_SHARE)
+            && let Some(PolicySubject::Alias(group)) = &key.target
+            && !self.counterparts.is_same_group(group)?
+        {
+            let note = format!("Not restored, because {group} has new members: {what}.");
+            self.report.notes.push(note);
+            return Ok(());
+        }
         let mut subjects = parties.into_iter().filter_map(|party| party.now);
         let policy = RestoredPolicy {
             kind: key.kind.0,
@@ -169,7 +211,7 @@ impl PolicyTransfer<'_> {
         if let Some(known) = self.located.get(subject) {
             return Ok(known.clone());
         }
-        let (before, now) = (self.restore.live, &self.live);
+        let (before, now, recreated) = (self.restore.live, self.live, self.restore.recreated);
         let located = match subject {
             PolicySubject::Site => Located {
                 name: "the site".to_owned(),
@@ -179,12 +221,14 @@ impl PolicyTransfer<'_> {
             PolicySubject::Domain(domain) => Located {
                 name: domain.to_string(),
                 now: (now.has_domain(domain)).then(|| RestoredSubject::Domain(domain.clone())),
-                was_absent: !before.has_domain(domain),
+                was_absent: !before.has_domain(domain)
+                    || recreated.contains(Object::Domain(domain)),
             },
             PolicySubject::Alias(alias) => Located {
                 name: alias.to_string(),
                 now: (now.alias(alias)).map(|_| RestoredSubject::Alias(alias.clone())),
-                was_absent: before.alias(alias).is_none(),
+                was_absent: before.alias(alias).is_none()
+                    || recreated.contains(Object::Alias(alias)),
             },
             PolicySubject::Account(id) => self.locate_account(*id)?,
         };
@@ -207,8 +251,9 @@ impl PolicyTransfer<'_> {
         };
         Ok(Located {
             name: record.address.to_string(),
-            now: find(&self.live)?.map(RestoredSubject::Account),
-            was_absent: find(self.restore.live)?.is_none(),
+            now: find(self.live)?.map(RestoredSubject::Account),
+            was_absent: self.restore.recreated.contains(Object::Account(&record))
+                || find(self.restore.live)?.is_none(),
         })
     }
 }

@@ -1,14 +1,17 @@
 //! Alias targets and catch-alls. Removing an account also removes those that point to it.
 
-use std::{collections::HashMap, fmt};
+use std::{
+    collections::{HashMap, HashSet},
+    fmt,
+};
 
 use mailrook_admin_api::AdminRequest;
 use mailrook_store_api::meta::{DomainRecord, PolicySubject, meta_list};
 use mailrook_types::{Address, Domain};
 
 use super::{
-    account_state::DirectoryState, admin_connection::AdminConnection, error::RestoreError,
-    live_directory::LiveDirectory,
+    account::AccountRestore, account_state::DirectoryState, counterparts::Counterparts,
+    error::RestoreError, live_directory::LiveDirectory, recreated::Object,
 };
 
 /// One target of an alias, or a catch-all.
@@ -61,8 +64,13 @@ impl Route {
     }
 
     /// Adds the route to the running cluster.
-    pub(super) fn add(&self, server: &AdminConnection) -> Result<RouteOutcome, RestoreError> {
-        let target = self.target.clone();
+    pub(super) fn add(&self, restore: &AccountRestore<'_>) -> Result<RouteOutcome, RestoreError> {
+        let (server, target) = (restore.server, self.target.clone());
+        if let RouteSource::Alias(alias) = &self.from
+            && restore.live.alias(alias).is_none()
+        {
+            restore.recreated.begin(Object::Alias(alias))?;
+        }
         let added = match self.from.clone() {
             RouteSource::Alias(alias) => server
                 .send(AdminRequest::alias_add(alias, vec![target]))
@@ -104,17 +112,24 @@ pub(super) fn by_account(routes: &[Route]) -> HashMap<Address, Vec<Route>> {
     found
 }
 
-/// Returns the aliases in `routes` that do not exist in the running cluster.
+/// Returns the aliases in `routes` that do not exist, or that an interrupted restore has begun.
 pub(super) fn removed_aliases<'a>(
     routes: impl IntoIterator<Item = &'a Route>,
-    live: &LiveDirectory,
-) -> impl Iterator<Item = PolicySubject> {
-    routes.into_iter().filter_map(|route| match &route.from {
-        RouteSource::Alias(alias) if live.alias(alias).is_none() => {
-            Some(PolicySubject::Alias(alias.clone()))
+    restore: &AccountRestore<'_>,
+) -> Result<Vec<PolicySubject>, RestoreError> {
+    let counterparts = Counterparts::load(restore)?;
+    let (mut seen, mut removed) = (HashSet::new(), Vec::new());
+    for route in routes {
+        if let RouteSource::Alias(alias) = &route.from
+            && seen.insert(alias)
+            && (restore.live.alias(alias).is_none()
+                || counterparts.has_only_past_targets(alias)?
+                    && restore.recreated.resume(Object::Alias(alias))?)
+        {
+            removed.push(PolicySubject::Alias(alias.clone()));
         }
-        _ => None,
-    })
+    }
+    Ok(removed)
 }
 
 /// All domains in the backup.

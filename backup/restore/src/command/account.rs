@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     account::AccountRestore, account_state::DirectoryState, admin_connection::AdminConnection,
-    live_directory::LiveDirectory, losses::Losses,
+    live_directory::LiveDirectory, losses::Losses, recreated::Recreated,
 };
 
 /// Arguments of `mailrook restore account`.
@@ -61,6 +61,7 @@ pub(super) fn run(arguments: &AccountArguments, context: &Context) -> Result<(),
             into_folder: arguments.into_folder.as_ref(),
             dry_run: arguments.dry_run,
             server,
+            recreated: &Recreated::new(server),
             observer: &terminal,
             monitor: None,
         };

@@ -14,6 +14,7 @@ use crate::{
     domain::{restore_domain, warn_of_removed_accounts},
     live_directory::LiveDirectory,
     losses::Losses,
+    recreated::Recreated,
     selection::Selection,
 };
 
@@ -50,6 +51,7 @@ pub(super) fn run(arguments: &DomainArguments, context: &Context) -> Result<(), 
             into_folder: None,
             dry_run: arguments.dry_run,
             server,
+            recreated: &Recreated::new(server),
             observer: &terminal,
             monitor: None,
         };

@@ -1,0 +1,149 @@
+//! Counterparts in the running cluster of a backup's accounts and groups. The next owner of an
+//! address is not one.
+
+use std::{
+    cell::OnceCell,
+    collections::{HashMap, HashSet},
+};
+
+use mailrook_store_api::{
+    meta::{AccountRecord, PolicySubject, meta_list, meta_query},
+    shard::TargetBinding,
+};
+use mailrook_types::{AccountId, Address};
+
+use super::{account::AccountRestore, current_names::CurrentNames, error::RestoreError};
+
+/// Lookup of counterparts in the directory of a restore.
+pub(super) struct Counterparts<'a> {
+    restore: &'a AccountRestore<'a>,
+    names: CurrentNames,
+    /// Backed-up targets of each alias, by its current lowercase address.
+    aliases: OnceCell<HashMap<Address, Vec<Address>>>,
+}
+
+impl<'a> Counterparts<'a> {
+    pub(super) fn load(restore: &'a AccountRestore<'a>) -> Result<Counterparts<'a>, RestoreError> {
+        Ok(Counterparts {
+            restore,
+            names: CurrentNames::load(restore.directory, restore.live)?,
+            aliases: OnceCell::new(),
+        })
+    }
+
+    /// Current address of a backed-up account; `None` if it is gone.
+    pub(super) fn account(&self, id: AccountId) -> Result<Option<Address>, RestoreError> {
+        let AccountRestore {
+            directory,
+            live,
+            server,
+            ..
+        } = *self.restore;
+        let Some(record) = directory.read(meta_query::account_by_id(id))? else {
+            return Ok(None);
+        };
+        match live.locate(&self.names.record(*record), server) {
+            Err(RestoreError::Refused(_)) => Ok(None),
+            found => found,
+        }
+    }
+
+    /// Current address of a forwarding target; `None` if its account is gone.
+    pub(super) fn bound_target(
+        &self,
+        binding: &TargetBinding,
+    ) -> Result<Option<Address>, RestoreError> {
+        let entered = self.names.address(&binding.target).to_lowercase();
+        let current = self
+            .account(binding.account)?
+            .map(|address| binding.address_of(address));
+        // The owner's spelling stays for as long as it is right.
+        let is_local = self.restore.live.has_domain(&binding.target.domain);
+        Ok(current.map(
+            |current| match is_local && entered == current.to_lowercase() {
+                true => binding.target.clone(),
+                false => current,
+            },
+        ))
+    }
+
+    /// Like [`Counterparts::bound_target`], for a target that the backup knows only by address.
+    /// Aliases and remote addresses stay as they are.
+    pub(super) fn target(&self, target: &Address) -> Result<Option<Address>, RestoreError> {
+        let Address { local, domain } = self.names.address(target);
+        let split = local.split_subaddress('+');
+        let split = split.map(|(user, detail)| (user, Some(detail.to_owned())));
+        for (local, subaddress) in [Some((local, None)), split].into_iter().flatten() {
+            let domain = domain.clone();
+            if let Some(record) = self.past_account(Address { local, domain })? {
+                return self.bound_target(&TargetBinding {
+                    target: target.clone(),
+                    account: record.id,
+                    subaddress,
+                });
+            }
+        }
+        Ok(Some(target.clone()))
+    }
+
+    /// True if the alias exists, and has no member that it lacked in the backup. An alias has no
+    /// ID, so nothing else tells it from a successor.
+    pub(super) fn is_same_group(&self, alias: &Address) -> Result<bool, RestoreError> {
+        Ok(self.new_members(alias)?.is_some_and(|new| new.is_empty()))
+    }
+
+    /// Like [`Counterparts::is_same_group`], but also matches members by address, as
+    /// `restore domain --by-address` does.
+    pub(super) fn has_only_past_targets(&self, alias: &Address) -> Result<bool, RestoreError> {
+        let past = self.past_targets(alias)?;
+        let is_past = |member: &Address| past.iter().any(|of| self.normalized(of) == *member);
+        Ok(self
+            .new_members(alias)?
+            .is_some_and(|new| new.iter().all(is_past)))
+    }
+
+    fn new_members(&self, alias: &Address) -> Result<Option<HashSet<Address>>, RestoreError> {
+        let Some(members) = self.restore.live.alias(&self.normalized(alias)) else {
+            return Ok(None);
+        };
+        let mut new: HashSet<Address> = members.iter().map(Address::to_lowercase).collect();
+        for past in self.past_targets(alias)? {
+            if let Some(member) = self.target(past)? {
+                new.remove(&self.normalized(&member));
+            }
+        }
+        Ok(Some(new))
+    }
+
+    fn past_targets(&self, alias: &Address) -> Result<&[Address], RestoreError> {
+        let aliases = match self.aliases.get() {
+            Some(aliases) => aliases,
+            None => {
+                let all = self.restore.directory.list(meta_list::aliases(None))?;
+                let all = all
+                    .into_iter()
+                    .map(|of| (self.normalized(&of.address), of.targets));
+                self.aliases.get_or_init(|| all.collect())
+            }
+        };
+        Ok(aliases
+            .get(&self.normalized(alias))
+            .map(Vec::as_slice)
+            .unwrap_or_default())
+    }
+
+    fn past_account(&self, address: Address) -> Result<Option<Box<AccountRecord>>, RestoreError> {
+        for name in self.names.past_subjects(&PolicySubject::Alias(address)) {
+            if let PolicySubject::Alias(past) = name
+                && let Some(record) = self.restore.directory.account(&past)?
+            {
+                return Ok(Some(record));
+            }
+        }
+        Ok(None)
+    }
+
+    fn normalized(&self, address: &Address) -> Address {
+        self.names.address(address).to_lowercase()
+    }
+}

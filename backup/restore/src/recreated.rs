@@ -1,0 +1,102 @@
+//! Objects that a restore recreates, across interruptions.
+//!
+//! Settings return only with a recreated object, but a repeated restore finds that object in place.
+//! Each one is therefore marked in the directory before it appears, until the restore ends.
+
+use std::{cell::RefCell, collections::BTreeMap};
+
+use mailrook_admin_api::restore_calls;
+use mailrook_store_api::meta::AccountRecord;
+use mailrook_types::{Address, Domain};
+
+use super::{
+    admin_connection::AdminConnection,
+    error::RestoreError,
+    live_directory::{origin, postmaster},
+};
+
+/// Object that a restore can recreate.
+#[derive(Clone, Copy)]
+pub(super) enum Object<'a> {
+    Alias(&'a Address),
+    Account(&'a AccountRecord),
+    Domain(&'a Domain),
+}
+
+/// Objects that this restore has recreated, or has taken over from an interrupted one.
+pub(super) struct Recreated<'a> {
+    server: &'a AdminConnection,
+    /// Subject for the audit log, by the key of each object.
+    marked: RefCell<BTreeMap<String, Address>>,
+}
+
+impl<'a> Recreated<'a> {
+    pub(super) fn new(server: &'a AdminConnection) -> Recreated<'a> {
+        Recreated {
+            server,
+            marked: RefCell::default(),
+        }
+    }
+
+    pub(super) fn contains(&self, object: Object<'_>) -> bool {
+        self.marked.borrow().contains_key(&object.key())
+    }
+
+    /// Marks an object that is about to be created.
+    pub(super) fn begin(&self, object: Object<'_>) -> Result<(), RestoreError> {
+        if !self.contains(object) {
+            let (key, subject) = (object.key(), object.subject());
+            self.server.send(restore_calls::unfinished(
+                subject.clone(),
+                key.clone(),
+                Some(true),
+            ))?;
+            self.marked.borrow_mut().insert(key, subject);
+        }
+        Ok(())
+    }
+
+    /// Takes over an existing object if an interrupted restore has marked it, and then returns true.
+    pub(super) fn resume(&self, object: Object<'_>) -> Result<bool, RestoreError> {
+        let (key, subject) = (object.key(), object.subject());
+        let read = restore_calls::unfinished(subject.clone(), key.clone(), None);
+        let is_marked = match self.server.send(read) {
+            // Up to version 0.3.0, servers keep no marks.
+            Err(RestoreError::Refused(why)) if why.contains("unknown variant") => false,
+            result => result?,
+        };
+        if is_marked {
+            self.marked.borrow_mut().insert(key, subject);
+        }
+        Ok(is_marked)
+    }
+
+    /// Removes the marks. From then on, the objects keep their settings like any other.
+    pub(super) fn finish(&self) -> Result<(), RestoreError> {
+        for (key, subject) in self.marked.take() {
+            self.server
+                .send(restore_calls::unfinished(subject, key, Some(false)))?;
+        }
+        Ok(())
+    }
+}
+
+impl Object<'_> {
+    /// Aliases sort first, and so lose their marks before the account through which they are found.
+    fn key(self) -> String {
+        let (rank, name) = match self {
+            Object::Alias(alias) => (1, alias.to_lowercase().to_string()),
+            Object::Account(record) => (2, origin(record)),
+            Object::Domain(domain) => (3, domain.to_string()),
+        };
+        format!("{rank}{}", &blake3::hash(name.as_bytes()).to_hex()[..31])
+    }
+
+    fn subject(self) -> Address {
+        match self {
+            Object::Alias(alias) => alias.clone(),
+            Object::Account(record) => record.address.clone(),
+            Object::Domain(domain) => postmaster(domain),
+        }
+    }
+}
