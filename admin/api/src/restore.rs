@@ -83,6 +83,11 @@ pub enum RestoreStep {
         #[serde(default)]
         set: Option<bool>,
     },
+    /// Stores the DKIM keys of the domain of `user`, which must not exist yet.
+    DkimKeys {
+        /// Keys in the store's format, in Base64.
+        keys: Secret,
+    },
     /// Compares backed-up contact cards with the account's current cards.
     Cards {
         cards: Vec<RestoredCard>,

@@ -131,6 +131,24 @@ impl RequestHandler {
         Ok(())
     }
 
+    /// Stores backed-up keys for a domain that is about to be added, and so never signs with others.
+    pub(super) async fn restore_keys(
+        &self,
+        domain: &Domain,
+        stored: &[u8],
+    ) -> Result<(), AdminError> {
+        let keys = DomainDkimKeys::from_stored(domain, Some(stored));
+        let keys = keys.map_err(|error| AdminError::Invalid(error.to_string()))?;
+        let _turn = self.dkim_lock.lock().await;
+        let before = self.keys(domain).await?;
+        if self.directory.has_domain(domain).await? {
+            return Err(AdminError::Refused(format!(
+                "{domain} exists, and keeps its DKIM keys"
+            )));
+        }
+        self.store_keys(&before, &keys).await
+    }
+
     /// Removes a domain and its DKIM keys.
     pub(super) async fn remove_domain(&self, domain: Domain) -> AdminResult {
         let _turn = self.dkim_lock.lock().await;

@@ -100,6 +100,11 @@ impl RequestHandler {
         if let RestoreStep::Unfinished { object, set } = step {
             return self.unfinished_mark(&object, set).await;
         }
+        if let RestoreStep::DkimKeys { keys } = step {
+            self.restore_keys(&user.domain, &decode_base64(keys.reveal())?)
+                .await?;
+            return restored(RestoreReply::Done);
+        }
         let account = self.known_account(user).await?;
         match step {
             RestoreStep::MarkRestored { origin } => {
@@ -203,6 +208,7 @@ impl RequestHandler {
             }
             other @ (RestoreStep::Account { .. }
             | RestoreStep::Unfinished { .. }
+            | RestoreStep::DkimKeys { .. }
             | RestoreStep::Policy { .. }
             | RestoreStep::FindRestored { .. }) => {
                 Err(AdminError::Internal(format!("no handler for {other:?}")))
@@ -460,6 +466,11 @@ fn stored_second_factor(restored: &RestoredSecondFactor) -> Result<SecondFactor,
         recovery_codes: codes.collect::<Option<Vec<_>>>().ok_or_else(invalid)?,
         created: Timestamp::default(),
     })
+}
+
+fn decode_base64(text: &str) -> Result<Vec<u8>, AdminError> {
+    let invalid = |_| AdminError::Invalid("a value is not valid Base64".to_owned());
+    STANDARD.decode(text).map_err(invalid)
 }
 
 fn zero(what: &str) -> AdminError {

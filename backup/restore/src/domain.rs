@@ -11,6 +11,7 @@ use super::{
     account_report::AccountReport,
     account_state::DirectoryState,
     current_names::CurrentNames,
+    dkim::{restore_keys, restore_rotation},
     error::RestoreError,
     live_directory::{LiveDirectory, is_staging_address},
     losses::Losses,
@@ -142,13 +143,13 @@ fn restore_names(
         restore.recreated.resume(Object::Domain(domain))?;
     } else if !restore.dry_run {
         restore.recreated.begin(Object::Domain(domain))?;
-        let without_keys = false;
+        let without_keys = !restore_keys(restore, domain)?;
         restore
             .server
             .send(AdminRequest::domain_add(domain.clone(), without_keys))?;
-        warn_of_new_keys(domain, restore);
     }
     if !restore.dry_run && restore.recreated.contains(Object::Domain(domain)) {
+        restore_rotation(restore, domain)?;
         // The accounts may take hours, and receive mail meanwhile.
         let own = [PolicySubject::Domain(domain.clone())];
         let needs_no_account = |key: &PolicyKey| key.target.is_none();
@@ -171,6 +172,9 @@ fn restore_alias_domain(
 ) -> Result<(), RestoreError> {
     let (alias, live, server) = (&record.domain, restore.live, restore.server);
     if live.primary_domain(alias) == domain {
+        if !restore.dry_run && restore.recreated.resume(Object::Domain(alias))? {
+            restore_rotation(restore, alias)?;
+        }
         return Ok(());
     }
     let what = format!("alias domain {alias} of {domain}");
@@ -180,7 +184,10 @@ fn restore_alias_domain(
     } else if restore.dry_run {
         "Missing"
     } else {
+        restore.recreated.begin(Object::Domain(alias))?;
+        let has_keys = restore_keys(restore, alias)?;
         match server.send(add) {
+            Ok(_) if has_keys => {}
             Ok(_) => warn_of_new_keys(alias, restore),
             Err(RestoreError::Refused(why)) => {
                 losses.add(domain, format!("{what}: {why}"));
@@ -188,6 +195,7 @@ fn restore_alias_domain(
             }
             Err(error) => return Err(error),
         }
+        restore_rotation(restore, alias)?;
         "Restored"
     };
     restore
@@ -198,7 +206,7 @@ fn restore_alias_domain(
 
 fn warn_of_new_keys(domain: &Domain, restore: &AccountRestore<'_>) {
     restore.observer.warn(&format!(
-        "{domain} was created again, and may have new DKIM keys: publish the records that \
+        "{domain} had no DKIM keys, and has new ones: publish the records that \
          `mailrook domain dns {domain}` prints"
     ));
 }

@@ -20,6 +20,7 @@ mod contacts;
 mod counterparts;
 mod current_names;
 mod deletions;
+mod dkim;
 mod domain;
 mod empty_result;
 mod error;

@@ -66,7 +66,7 @@ pub(super) fn restore_policies(
         records.extend(restore.directory.list(referring)?);
     }
     let mut seen = HashSet::new();
-    // The state of a rotation names DKIM keys, which are not restored.
+    // A rotation returns with its keys, which an alias domain does not share.
     records.retain(|of| of.key.kind != PolicyKind::DKIM_ROTATION && seen.insert(of.key.clone()));
     records.retain(|of| is_wanted(&of.key));
     if records.is_empty() {
@@ -270,6 +270,7 @@ fn describe(kind: PolicyKind, name: &str, subjects: &[&str]) -> String {
         PolicyKind::AUTOEXPUNGE => "autoexpunge setting",
         PolicyKind::SENDING_LIMITS => "sending limits",
         PolicyKind::SENDING_HOLD => "sending hold",
+        PolicyKind::DKIM_ROTATION => "DKIM key rotation",
         PolicyKind::JOURNAL => "journal",
         PolicyKind::REPORT_MAILBOX => "report mailbox",
         PolicyKind::LDAP_LINK => "LDAP link",
