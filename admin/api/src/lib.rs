@@ -101,6 +101,7 @@ pub use dns_record::{CheckedDnsRecord, DnsCheck, DnsRecord, DnsVerdict, quoted, 
 pub use erasure::{ErasureGap, ErasureReport};
 pub use lockout::AccountLockout;
 pub use mailrook_admin_types::*;
+pub use memory::NodeMemory;
 pub use metric_history::{HistoryRange, MetricHistory, MetricPoint};
 pub use migration::{
     MIGRATION_BATCH_MAX, MIGRATION_PAGE_MAX, MIGRATION_PREVIEW_MAX, MigrationAccount,
@@ -123,9 +124,9 @@ pub use queue::{
 };
 pub use remote::{AdminUrl, RemoteServer};
 pub use restore::{
-    PolicyState, RESTORE_BYTES_MAX, RestoreBatch, RestoreReply, RestoreStep, RestoredCard,
-    RestoredPassword, RestoredPolicy, RestoredSecondFactor, RestoredSubject, RestoredUidl,
-    StoredMessageInfo,
+    PolicyState, RESTORE_BYTES_MAX, RestoreBatch, RestoreReply, RestoreStep, RestoredAccount,
+    RestoredCard, RestoredPassword, RestoredPolicy, RestoredSecondFactor, RestoredSubject,
+    RestoredUidl, StoredMessageInfo,
 };
 pub use role::{InvalidRoleGrant, Role, RoleGrant};
 pub use scrub::{DamagedMessage, ReplicaDamage, ScrubStatus};
@@ -133,7 +134,6 @@ pub use secret::Secret;
 pub use shards::list_shards;
 pub use share::{MailboxShare, ShareGrantee};
 pub use sieve::{AccountSieveInfo, ForwardingInfo, ScriptOwner, SieveScriptInfo, VacationInfo};
-pub use memory::NodeMemory;
 pub use status::{CertificateInfo, FailedOrderInfo, ListenerInfo, ServerHealth, ServerStatus};
 pub use upgrade::UpgradeStatus;
 

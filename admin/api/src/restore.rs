@@ -88,6 +88,28 @@ pub enum RestoreStep {
         /// Keys in the store's format, in Base64.
         keys: Secret,
     },
+    /// Sets an annotation (RFC 5464) of a recreated mailbox or account.
+    Annotation {
+        /// Omit for an annotation of the account, such as its webmail identities.
+        #[serde(default)]
+        mailbox: Option<String>,
+        entry: String,
+        /// Value, in Base64.
+        value: String,
+    },
+    /// Gives the account the rights that a removed account still has to other users' mailboxes.
+    RebindShares {
+        /// Number in the ID of the removed account.
+        removed: u64,
+    },
+    /// Points forwarding at restored accounts instead of removed ones, for one page of all accounts.
+    /// The request's `user` need not exist.
+    RebindForwarding {
+        accounts: Vec<RestoredAccount>,
+        /// Value of `next` in the previous reply.
+        #[serde(default)]
+        after: Option<Address>,
+    },
     /// Compares backed-up contact cards with the account's current cards.
     Cards {
         cards: Vec<RestoredCard>,
@@ -173,6 +195,16 @@ pub struct RestoredCard {
     pub content: String,
 }
 
+/// Account that was restored in place of a removed one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct RestoredAccount {
+    /// Number in the ID of the removed account.
+    pub removed: u64,
+    pub user: Address,
+}
+
 /// Password of a restored account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -214,6 +246,12 @@ pub enum RestoreReply {
     RestoredAs { id: Option<String> },
     /// True if the object is marked as unfinished.
     Unfinished(bool),
+    /// Descriptions of the references that now lead to a restored account, and the cursor of the
+    /// next page.
+    Rebound {
+        references: Vec<String>,
+        next: Option<Address>,
+    },
     /// Result of comparing or adding a policy record.
     Policy(PolicyState),
     /// Counts of backed-up contact cards: those that were missing from the account, those whose

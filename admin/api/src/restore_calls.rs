@@ -3,8 +3,8 @@
 use mailrook_types::{Address, ReplyDecoder, calls};
 
 use crate::{
-    AdminReply, AdminRequest, PolicyState, RestoreReply, RestoreStep, RestoredCard, RestoredPolicy,
-    StoredMessageInfo,
+    AdminReply, AdminRequest, PolicyState, RestoreReply, RestoreStep, RestoredAccount,
+    RestoredCard, RestoredPolicy, StoredMessageInfo,
 };
 
 /// Decoder for the reply of [`AdminClient::restore`](crate::AdminClient::restore): the new UIDs.
@@ -57,6 +57,23 @@ calls! {
     pub fn unfinished(user: Address, object: String, set: Option<bool>) -> bool {
         AdminRequest::Restore { user, step: RestoreStep::Unfinished { object, set } };
         AdminReply::Restored { restored: RestoreReply::Unfinished(is_marked) } => is_marked,
+    }
+
+    /// Moves the shares for a removed account to `user`, and describes them.
+    pub fn rebind_shares(user: Address, removed: u64) -> Vec<String> {
+        AdminRequest::Restore { user, step: RestoreStep::RebindShares { removed } };
+        AdminReply::Restored { restored: RestoreReply::Rebound { references, .. } } => references,
+    }
+
+    /// Rebinds the forwarding of a page of accounts. Returns descriptions, and the next cursor.
+    pub fn rebind_forwarding(
+        user: Address,
+        accounts: Vec<RestoredAccount>,
+        after: Option<Address>,
+    ) -> (Vec<String>, Option<Address>) {
+        AdminRequest::Restore { user, step: RestoreStep::RebindForwarding { accounts, after } };
+        AdminReply::Restored { restored: RestoreReply::Rebound { references, next } } =>
+            (references, next),
     }
 
     /// Compares contact cards with the stored ones and, with `add`, restores them. Returns the

@@ -54,6 +54,7 @@ mod request_handler;
 mod restore;
 mod restore_contacts;
 mod restore_policy;
+mod restore_references;
 mod rule;
 mod sending;
 mod sessions;

@@ -19,8 +19,8 @@ use mailrook_store_api::{
     },
     prevent_acl_inheritance,
     shard::{
-        AccountOperation, AccountOperationReply, AppendBatch, BodySource, CommandRefusal,
-        MailboxRef, NewMailbox, NewMessage, RestoredNumbers,
+        AccountOperation, AccountOperationReply, AnnotationUpdate, AppendBatch, BodySource,
+        CommandRefusal, MailboxRef, NewMailbox, NewMessage, RestoredNumbers, SERVER_MAILBOX_ID,
     },
 };
 use mailrook_types::{
@@ -105,6 +105,9 @@ impl RequestHandler {
                 .await?;
             return restored(RestoreReply::Done);
         }
+        if let RestoreStep::RebindForwarding { accounts, after } = step {
+            return restored(Box::pin(self.rebind_forwarding(accounts, after)).await?);
+        }
         let account = self.known_account(user).await?;
         match step {
             RestoreStep::MarkRestored { origin } => {
@@ -133,6 +136,20 @@ impl RequestHandler {
             }
             RestoreStep::Cards { cards, add } => {
                 restored(self.restore_cards(account.id, cards, add).await?)
+            }
+            RestoreStep::Annotation {
+                mailbox,
+                entry,
+                value,
+            } => {
+                let update = AnnotationUpdate {
+                    entry: entry.to_ascii_lowercase(),
+                    value: Some(decode_base64(&value)?),
+                };
+                self.restore_annotation(account.id, mailbox, update).await
+            }
+            RestoreStep::RebindShares { removed } => {
+                restored(Box::pin(self.rebind_shares(removed, &account)).await?)
             }
             RestoreStep::Uidls { uidls } => self.restore_uidls(account.id, uidls).await,
             RestoreStep::List { mailbox, after } => {
@@ -209,6 +226,7 @@ impl RequestHandler {
             other @ (RestoreStep::Account { .. }
             | RestoreStep::Unfinished { .. }
             | RestoreStep::DkimKeys { .. }
+            | RestoreStep::RebindForwarding { .. }
             | RestoreStep::Policy { .. }
             | RestoreStep::FindRestored { .. }) => {
                 Err(AdminError::Internal(format!("no handler for {other:?}")))
@@ -234,6 +252,31 @@ impl RequestHandler {
         let value = is_marked.then(|| vec![1]);
         self.change(MetaCommand::PutSetting { name, value }).await?;
         restored(RestoreReply::Unfinished(is_marked))
+    }
+
+    async fn restore_annotation(
+        &self,
+        account: AccountId,
+        mailbox: Option<String>,
+        update: AnnotationUpdate,
+    ) -> AdminResult {
+        self.mailstore.require(Feature::Annotations).await??;
+        let mailbox = match mailbox {
+            Some(name) => {
+                let name = MailboxRef::Name(mailbox_name(&name)?);
+                let status = self.mailstore.status(account, name).await?;
+                status
+                    .ok_or_else(|| refused(CommandRefusal::NoSuchMailbox))?
+                    .id
+            }
+            None => SERVER_MAILBOX_ID,
+        };
+        let annotate = AccountOperation::Annotate {
+            mailbox,
+            annotations: vec![update],
+        };
+        self.operate(account, annotate).await?.map_err(refused)?;
+        restored(RestoreReply::Done)
     }
 
     async fn restore_uidls(&self, account: AccountId, uidls: Vec<RestoredUidl>) -> AdminResult {

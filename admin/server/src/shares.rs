@@ -131,7 +131,7 @@ impl RequestHandler {
         )))
     }
 
-    async fn replace_acl_entry(
+    pub(super) async fn replace_acl_entry(
         &self,
         owner: AccountId,
         id: MailboxId,

@@ -24,6 +24,7 @@ use super::{
     observer::RestoreObserver,
     policies::{restore_own_policies, restore_policies},
     recreated::{Object, Recreated},
+    references::{References, restore_references},
     repository::RepositorySource,
     routes::{Route, RouteOutcome, by_account, removed_aliases},
     selection::Selection,
@@ -33,9 +34,8 @@ use super::{
 
 /// Note on the references that still lead to the removed account.
 const NEW_ID_NOTE: &str = "The restored account has a new ID. Mail that was queued or held for the \
-    removed account will fail: save it with `mailrook queue export`, and resend it. Renew other \
-    accounts' forwarding to it with `mailrook account forward set`. If it received postmaster@ as \
-    the domain's oldest account, add that address with `mailrook alias add`.";
+    removed account will fail: save it with `mailrook queue export`, and resend it. If it received \
+    postmaster@ as the domain's oldest account, add that address with `mailrook alias add`.";
 
 /// Policies that an account gets before it can log in or forward mail.
 const RESTRICTIONS: [PolicyKind; 5] = [
@@ -86,6 +86,13 @@ impl AccountRestore<'_> {
             let policies = restore_policies(self, &record.address, &subjects, |_| true)?;
             report.notes.extend(policies.notes);
             report.losses.extend(policies.losses);
+            if let Some(references) = report.references.take() {
+                let live = &LiveDirectory::load(self.server)?;
+                let restored =
+                    restore_references(&AccountRestore { live, ..*self }, &[references])?;
+                report.notes.extend(restored.notes);
+                report.losses.extend(restored.losses);
+            }
             self.finish()?;
         }
         let addresses = [&record.address, address].map(Address::to_lowercase);
@@ -106,7 +113,7 @@ impl AccountRestore<'_> {
     }
 
     /// True if `destination` is the backed-up account, or is restored from it.
-    pub(super) fn is_own(
+    fn is_own(
         &self,
         record: &AccountRecord,
         destination: Option<&Address>,
@@ -180,6 +187,7 @@ impl AccountRestore<'_> {
         self.observer
             .progress(&format!("{}: reading the backup", record.address));
         let is_recreated = self.recreates(record, destination)?;
+        let is_in_place = self.into_folder.is_none() && self.is_own(record, destination)?;
         let (place, since) = ((record.shard, record.id), self.selection.deleted_since);
         AccountState::salvage(self.source, place, since, |state| {
             let had = self.selection.candidates(state)?;
@@ -222,6 +230,7 @@ impl AccountRestore<'_> {
                 deletions: (state.replay.deletions.first).zip(state.replay.deletions.last),
                 notes: Vec::new(),
                 share_notes: Vec::new(),
+                references: None,
                 losses: state.replay.problems.clone(),
             };
             if *address != record.address {
@@ -238,6 +247,8 @@ impl AccountRestore<'_> {
                 shares,
                 target: &mut target,
                 is_staged,
+                is_recreated,
+                is_in_place,
                 report: &mut report,
             };
             let mut result = transfer.run(&had, present);
@@ -248,6 +259,7 @@ impl AccountRestore<'_> {
                 restore: self,
                 target: &target,
                 is_new: destination.is_none(),
+                is_recreated,
                 report: &mut report,
             };
             result = result.and_then(|()| sieve.run(state));
@@ -263,7 +275,11 @@ impl AccountRestore<'_> {
                     ));
                 }
             }
-            result.map(|()| report)
+            result?;
+            if is_recreated && !self.dry_run {
+                report.references = Some(References::read(state, record, address, &target)?);
+            }
+            Ok(report)
         })
     }
 

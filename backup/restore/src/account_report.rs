@@ -3,6 +3,8 @@
 use mailrook_types::{Address, Timestamp};
 use serde::Serialize;
 
+use super::references::References;
+
 /// Result of restoring one mailbox.
 #[derive(Default, Serialize)]
 pub(super) struct MailboxResult {
@@ -36,6 +38,8 @@ pub(super) struct AccountReport {
     pub(super) notes: Vec<String>,
     /// Notes about shares, which the admin console shows too.
     pub(super) share_notes: Vec<String>,
+    /// References that a recreated account is still to get.
+    pub(super) references: Option<References>,
     pub(super) losses: Vec<String>,
 }
 

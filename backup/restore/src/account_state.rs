@@ -20,10 +20,10 @@ use mailrook_store_api::{
         meta_query,
     },
     shard::{
-        AclEntry, BodyChunk, BodySource, ContactsPage, ContactsQuery, MailboxInfo, MailboxList,
-        MailboxRef, MessageDetail, MessageIndexEntry, NewMessage, NewMessageBody, ScriptSelection,
-        ShardAnswer, ShardQuery, ShardQueryCall, SieveSnapshot, StoredUidl, adoption_query,
-        shard_query,
+        AclEntry, Annotation, BodyChunk, BodySource, ContactsPage, ContactsQuery, MailboxInfo,
+        MailboxList, MailboxRef, MessageDetail, MessageIndexEntry, NewMessage, NewMessageBody,
+        ScriptSelection, ShardAnswer, ShardQuery, ShardQueryCall, SieveSnapshot, StoredUidl,
+        adoption_query, shard_query,
     },
 };
 use mailrook_types::{
@@ -527,6 +527,12 @@ impl<'a> AccountState<'a> {
             self.account,
             MailboxRef::Id(mailbox),
         ))
+    }
+
+    /// Annotations of a mailbox; none if it was deleted.
+    pub(super) fn annotations(&self, mailbox: MailboxId) -> Result<Vec<Annotation>, RestoreError> {
+        let call = shard_query::annotations(self.account, Some(mailbox), true);
+        Ok(self.read(call)?.unwrap_or_default())
     }
 
     /// UIDs in a mailbox.

@@ -8,8 +8,7 @@ use mailrook_types::{Address, Domain};
 
 use super::{
     account::AccountRestore,
-    account_report::AccountReport,
-    account_state::DirectoryState,
+    counterparts::Counterparts,
     current_names::CurrentNames,
     dkim::{restore_keys, restore_rotation},
     error::RestoreError,
@@ -17,6 +16,7 @@ use super::{
     losses::Losses,
     policies::restore_domain_policies,
     recreated::Object,
+    references::{References, restore_references},
     routes::{Route, RouteOutcome, RouteSource, by_account, past_domains, removed_aliases},
     sieve::restore_domain_scripts,
 };
@@ -72,56 +72,117 @@ pub(super) fn restore_domain(
         RouteSource::CatchAll(of) => of == domain && live.catch_all(of).is_none(),
     };
     let (gone, others): (Vec<Route>, Vec<Route>) = routes.into_iter().partition(is_gone);
-    let others = by_account(&others);
-    // Current address of each account; `None` if it has none.
-    let mut addresses: HashMap<Address, Option<Address>> = HashMap::new();
-    let accounts = restore.directory.accounts()?.into_iter();
-    let accounts = Vec::from_iter(accounts.map(|record| names.record(record)));
-    let mut restored = 0;
-    for record in accounts
-        .iter()
-        .filter(|record| record.address.domain == *domain)
-    {
-        subjects.push(PolicySubject::Account(record.id));
-        let key = record.address.to_lowercase();
-        let routes = others.get(&key).map(Vec::as_slice).unwrap_or_default();
-        let address = addresses.entry(key).or_default();
-        match restore_account(restore, record, by_address, routes, address) {
-            Ok(report) => {
-                restored += report.restored();
-                losses.add_all(&record.address, &report.losses);
-                restore.observer.account(&report);
+    let records = restore.directory.accounts()?.into_iter();
+    let mut records = Vec::from_iter(records.map(|record| names.record(record)));
+    records.retain(|record| record.address.domain == *domain);
+    subjects.extend(
+        records
+            .iter()
+            .map(|record| PolicySubject::Account(record.id)),
+    );
+    let mut accounts = DomainAccounts {
+        routes: by_account(&others),
+        ..DomainAccounts::default()
+    };
+    // Existing accounts come last, because their deleted mailboxes may be shared with the others.
+    let mut existing = Vec::new();
+    for record in &records {
+        let destination = match live.account(&record.address) {
+            Some(account) if by_address => Ok(Some(account.user.clone())),
+            _ => live.locate(record, restore.server),
+        };
+        let address = destination.as_ref().ok().cloned().flatten();
+        accounts
+            .addresses
+            .insert(record.address.to_lowercase(), address);
+        match destination {
+            Ok(to) if restore.recreates(record, to.as_ref())? => {
+                accounts.restore(restore, record, to.as_ref(), losses)?
             }
-            Err(RestoreError::Damaged(why) | RestoreError::Refused(why)) => {
-                losses.add(&record.address, why)
-            }
+            Ok(to) => existing.push((record, to)),
+            Err(RestoreError::Refused(why)) => losses.add(&record.address, why),
             Err(error) => return Err(error),
         }
     }
-    let mut routes = Vec::new();
-    for mut route in gone {
-        let account = route
-            .accounts()
-            .into_iter()
-            .find_map(|key| addresses.get_key_value(&key));
-        match account {
-            // The address may now belong to someone else.
-            Some((past, None)) => {
-                losses.add(past, route.to_string());
-                continue;
-            }
-            Some((past, Some(present))) if *past != present.to_lowercase() => {
-                route.target = present.clone()
-            }
-            _ => {}
-        }
-        routes.push(route);
-    }
-    routes.retain(|route| !route.exists(live));
+    let routes = accounts.retarget(restore, gone, losses)?;
     restore_routes(restore, routes, domain, losses)?;
     restore_domain_policies(restore, domain, &subjects, |_| true, losses)?;
+    let live = &LiveDirectory::load(restore.server)?;
+    let restore = &AccountRestore { live, ..*restore };
+    let report = restore_references(restore, &accounts.references)?;
+    restore.observer.notes(domain, &report.notes);
+    losses.add_all(domain, &report.losses);
     restore.finish()?;
-    Ok(restored)
+    for (record, to) in existing {
+        accounts.restore(restore, record, to.as_ref(), losses)?;
+    }
+    Ok(accounts.messages)
+}
+
+/// Restore of a domain's accounts. Keys are lowercase addresses in the backup.
+#[derive(Default)]
+struct DomainAccounts {
+    /// Routes to each account from aliases that are not restored as a whole.
+    routes: HashMap<Address, Vec<Route>>,
+    /// Current address of each account; `None` if it has none.
+    addresses: HashMap<Address, Option<Address>>,
+    references: Vec<References>,
+    /// Number of restored messages.
+    messages: usize,
+}
+
+impl DomainAccounts {
+    fn restore(
+        &mut self,
+        restore: &AccountRestore<'_>,
+        record: &AccountRecord,
+        destination: Option<&Address>,
+        losses: &mut Losses,
+    ) -> Result<(), RestoreError> {
+        let mut report = match restore.run(record, destination) {
+            Err(RestoreError::Damaged(why) | RestoreError::Refused(why)) => {
+                losses.add(&record.address, why);
+                return Ok(());
+            }
+            result => result?,
+        };
+        let key = record.address.to_lowercase();
+        let routes = self.routes.remove(&key).unwrap_or_default();
+        restore.restore_routes(&routes, record, destination, &mut report)?;
+        self.addresses.insert(key, Some(report.address.clone()));
+        self.references.extend(report.references.take());
+        self.messages += report.restored();
+        losses.add_all(&record.address, &report.losses);
+        restore.observer.account(&report);
+        Ok(())
+    }
+
+    /// Returns the missing routes with the current addresses of their targets.
+    fn retarget(
+        &self,
+        restore: &AccountRestore<'_>,
+        past: Vec<Route>,
+        losses: &mut Losses,
+    ) -> Result<Vec<Route>, RestoreError> {
+        let (counterparts, mut routes) = (Counterparts::load(restore)?, Vec::new());
+        for route in past {
+            let mut keys = route.accounts().into_iter();
+            let target = match keys.find_map(|key| self.addresses.get_key_value(&key)) {
+                Some((past, Some(now))) if *past == now.to_lowercase() => {
+                    Some(route.target.clone())
+                }
+                Some((_, now)) => now.clone(),
+                None => counterparts.target(&route.target)?,
+            };
+            match target {
+                Some(target) => routes.push(Route { target, ..route }),
+                // The address may now belong to someone else.
+                None => losses.add(&route.target, route.to_string()),
+            }
+        }
+        routes.retain(|route| !route.exists(restore.live));
+        Ok(routes)
+    }
 }
 
 /// Restores the domain without its accounts: its name, alias domains, Sieve scripts and settings.
@@ -209,25 +270,6 @@ fn warn_of_new_keys(domain: &Domain, restore: &AccountRestore<'_>) {
         "{domain} had no DKIM keys, and has new ones: publish the records that \
          `mailrook domain dns {domain}` prints"
     ));
-}
-
-/// Restores one account, and sets `address` once the account exists in the running cluster.
-fn restore_account(
-    restore: &AccountRestore<'_>,
-    record: &AccountRecord,
-    by_address: bool,
-    routes: &[Route],
-    address: &mut Option<Address>,
-) -> Result<AccountReport, RestoreError> {
-    let destination = match restore.live.account(&record.address) {
-        Some(account) if by_address => Some(account.user.clone()),
-        _ => restore.live.locate(record, restore.server)?,
-    };
-    address.clone_from(&destination);
-    let mut report = restore.run(record, destination.as_ref())?;
-    *address = Some(report.address.clone());
-    restore.restore_routes(routes, record, destination.as_ref(), &mut report)?;
-    Ok(report)
 }
 
 /// Restores aliases and catch-alls in repeated passes until none can be added, because an alias

@@ -17,6 +17,7 @@ use super::{
     comparison::{MessageMark, Presence, PresentMessages},
     error::RestoreError,
     live_account::{LiveAccount, UNFINISHED},
+    policies::PolicyReport,
     shares::PastShares,
 };
 
@@ -28,6 +29,10 @@ pub(super) struct MailTransfer<'a, 'c> {
     pub(super) target: &'a mut LiveAccount<'c>,
     /// True if the account is newly created and not yet in use.
     pub(super) is_staged: bool,
+    /// True if this or an interrupted run recreates the account. Its shares then follow later.
+    pub(super) is_recreated: bool,
+    /// True if the mailboxes return to their own place, and are not copies.
+    pub(super) is_in_place: bool,
     pub(super) report: &'a mut AccountReport,
 }
 
@@ -49,6 +54,14 @@ impl MailTransfer<'_, '_> {
                 .takes_folder(mailbox.info.name.as_str())
             {
                 self.restore_mailbox(mailbox, &presence)?;
+            }
+        }
+        if self.is_staged {
+            self.restore_annotations(None)?;
+            for PastMailbox { info, .. } in had {
+                if self.target.mailboxes.contains(info.name.as_str()) {
+                    self.restore_annotations(Some((info, info.name.as_str())))?;
+                }
             }
         }
         self.note_account_shares()
@@ -79,8 +92,16 @@ impl MailTransfer<'_, '_> {
             true => self.target.shares(name)?.0,
             false => Vec::new(),
         };
-        let notes = self.shares.missing(name, &past.acl, &live)?;
-        self.report.share_notes.extend(notes);
+        let is_new = self.is_recreated || !self.target.mailboxes.contains(name);
+        if !(is_new && self.is_in_place) {
+            let notes = self.shares.missing(name, &past.acl, &live)?;
+            self.report.share_notes.extend(notes);
+        } else if self.restore.dry_run && !past.acl.is_empty() {
+            let shares = counted(past.acl.len() as u64, "share", "shares");
+            self.report
+                .share_notes
+                .push(format!("Missing: {shares} of {name}."));
+        }
         self.shares.added_readers(&past.acl, &live)
     }
 
@@ -230,6 +251,9 @@ impl MailTransfer<'_, '_> {
         if keeps_uids && renumbered == 0 && name == MailboxName::inbox().as_str() {
             self.send_uidls(info)?;
         }
+        if is_gone && self.is_in_place && !self.is_staged {
+            self.restore_settings(mailbox, &unfinished)?;
+        }
         if keeps_uids || is_gone {
             self.target.step(RestoreStep::End {
                 mailbox: unfinished,
@@ -237,6 +261,23 @@ impl MailTransfer<'_, '_> {
                 rename_to: is_gone.then_some(name),
                 subscribed: mailbox.subscribed,
             })?;
+        }
+        Ok(())
+    }
+
+    /// Gives a mailbox its annotations and shares, while a repeated restore would still discard it.
+    fn restore_settings(
+        &mut self,
+        past: &PastMailbox,
+        unfinished: &str,
+    ) -> Result<(), RestoreError> {
+        self.restore_annotations(Some((&past.info, unfinished)))?;
+        if !past.acl.is_empty() {
+            let mut granted = PolicyReport::default();
+            self.shares
+                .grant(self.target, unfinished, &past.acl, &mut granted)?;
+            self.report.share_notes.extend(granted.notes);
+            self.report.losses.extend(granted.losses);
         }
         Ok(())
     }

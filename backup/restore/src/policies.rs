@@ -21,11 +21,29 @@ use super::{
     recreated::Object,
 };
 
-/// Report lines of a policy restore.
+/// Report lines about restored settings.
 #[derive(Default)]
 pub(super) struct PolicyReport {
     pub(super) notes: Vec<String>,
     pub(super) losses: Vec<String>,
+}
+
+impl PolicyReport {
+    /// Notes each restored item, or a refusal as the loss of `what`.
+    pub(super) fn record(
+        &mut self,
+        what: &str,
+        restored: Result<Vec<String>, RestoreError>,
+    ) -> Result<(), RestoreError> {
+        match restored {
+            Ok(items) => self
+                .notes
+                .extend(items.iter().map(|item| format!("Restored: {item}."))),
+            Err(RestoreError::Refused(why)) => self.losses.push(format!("{what}: {why}")),
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
 }
 
 /// Policy subject from the backup, resolved in the running cluster.
@@ -143,8 +161,11 @@ impl PolicyTransfer<'_> {
             is_recreated |= located.was_absent && self.scope.contains(subject);
             parties.push(located);
         }
-        // This record only names a group in the owner's ACLs, which a recreated account lacks.
-        if key.kind == PolicyKind::ACCOUNT_SHARE && !key.name.is_empty() && parties[0].was_absent {
+        // This record only names a group in the owner's ACLs. Sharing a mailbox creates it anew.
+        if key.kind == PolicyKind::ACCOUNT_SHARE
+            && !key.name.is_empty()
+            && (parties[0].was_absent || !is_recreated)
+        {
             return Ok(());
         }
         // The sync keeps the link of an existing account or alias up to date.

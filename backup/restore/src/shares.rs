@@ -1,10 +1,10 @@
 //! Comparison of a mailbox's ACL (RFC 4314) in the backup with that of the mailbox that receives
 //! its mail.
 //!
-//! A restore into a running cluster changes no ACL. It lists the shares that are missing, and puts
-//! no mail into a mailbox whose ACL has additional readers.
+//! A recreated mailbox gets its shares back. For any other, a restore lists those that are missing,
+//! and adds no mail if the ACL has additional readers.
 
-use mailrook_admin_api::{MailboxShare, ShareGrantee};
+use mailrook_admin_api::{AdminRequest, MailboxShare, ShareGrantee};
 use mailrook_store_api::{
     delegation::{AccountShares, Share},
     meta::{AccountRecord, PolicyKind, PolicySelection, PolicySubject, meta_list, meta_query},
@@ -16,14 +16,18 @@ use mailrook_types::{AccountId, Address, Rights};
 use super::{
     account::AccountRestore,
     account_state::DirectoryState,
+    counterparts::Counterparts,
     current_names::CurrentNames,
     error::{RestoreError, damaged},
+    live_account::{LiveAccount, UNFINISHED},
+    policies::PolicyReport,
 };
 
 /// Shares of a backed-up account, with grantees by their current addresses.
 pub(super) struct PastShares<'a> {
     restore: &'a AccountRestore<'a>,
     names: CurrentNames,
+    counterparts: Counterparts<'a>,
     grants: AccountShares,
     /// Current address of the account that receives the mail.
     destination: Address,
@@ -44,6 +48,7 @@ impl<'a> PastShares<'a> {
             restore,
             is_same_domain: names.domain(&record.address.domain) == destination.domain,
             names,
+            counterparts: Counterparts::load(restore)?,
             grants: past_grants(restore.directory, record.id)?,
             destination: destination.clone(),
             account_readers: Vec::new(),
@@ -103,6 +108,50 @@ impl<'a> PastShares<'a> {
         }
         notes.dedup();
         Ok(notes)
+    }
+
+    /// Grants the `past` ACL to a recreated mailbox, except to grantees that already have an entry.
+    pub(super) fn grant(
+        &self,
+        target: &LiveAccount<'_>,
+        mailbox: &str,
+        past: &[AclEntry],
+        report: &mut PolicyReport,
+    ) -> Result<(), RestoreError> {
+        let (owner, name) = (
+            &self.destination,
+            mailbox.strip_suffix(UNFINISHED).unwrap_or(mailbox),
+        );
+        let (live, _) = target.shares(mailbox)?;
+        for entry in past {
+            let Some(with) = self.counterpart(entry.grantee)? else {
+                report
+                    .notes
+                    .extend(self.missing(name, std::slice::from_ref(entry), &live)?);
+                continue;
+            };
+            if live.iter().all(|share| share.with != with) {
+                let rights = entry.rights.to_string();
+                let what = format!("share of {name} of {owner} for {with} ({rights})");
+                let call =
+                    AdminRequest::mailbox_share(owner.clone(), mailbox.to_owned(), with, rights);
+                report.record(&what, target.call(call).map(|_| vec![what.clone()]))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the grantee if it exists, and cannot be a successor.
+    fn counterpart(&self, grantee: AclGrantee) -> Result<Option<ShareGrantee>, RestoreError> {
+        match self.grants.subject_of(grantee) {
+            Some(PolicySubject::Account(id)) => {
+                Ok(self.counterparts.account(id)?.map(ShareGrantee::User))
+            }
+            Some(PolicySubject::Alias(group)) if !self.counterparts.is_same_group(&group)? => {
+                Ok(None)
+            }
+            _ => self.grantee(grantee),
+        }
     }
 
     fn grantee(&self, grantee: AclGrantee) -> Result<Option<ShareGrantee>, RestoreError> {

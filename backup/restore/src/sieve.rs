@@ -11,7 +11,7 @@ use mailrook_admin_api::{
 };
 use mailrook_store_api::{
     meta::meta_query,
-    shard::{AccountSieve, Forwarding, SieveSnapshot, TargetBinding},
+    shard::{AccountSieve, Forwarding, SieveSnapshot},
 };
 use mailrook_types::{Address, Domain, Timestamp};
 
@@ -19,6 +19,7 @@ use super::{
     account::AccountRestore,
     account_report::AccountReport,
     account_state::AccountState,
+    counterparts::Counterparts,
     error::{RestoreError, damaged},
     live_account::LiveAccount,
     losses::Losses,
@@ -34,6 +35,8 @@ pub(super) struct SieveTransfer<'a> {
     pub(super) target: &'a LiveAccount<'a>,
     /// True if the account is recreated, or would be without `--dry-run`.
     pub(super) is_new: bool,
+    /// Like `is_new`, but also true if an interrupted run has recreated the account.
+    pub(super) is_recreated: bool,
     pub(super) report: &'a mut AccountReport,
 }
 
@@ -126,55 +129,18 @@ impl SieveTransfer<'_> {
             let call = AdminRequest::vacation_set(address.clone(), vacation);
             self.change_setting(&format!("vacation reply ({state})"), call)?;
         }
-        let forwarding = ForwardingInfo {
-            targets: self.forwarding_targets(&past.forwarding)?,
-            keep_copy: past.forwarding.keep_copy,
-        };
+        let (mut forwarding, gone) = current_forwarding(self.restore, &past.forwarding)?;
+        if self.is_new && self.restore.dry_run {
+            forwarding.targets.extend(gone);
+        } else if self.is_recreated && !(self.is_new && gone.is_empty()) {
+            // It is set with the references, because a target may be restored next.
+            return Ok(());
+        }
         if forwarding != live.forwarding && !forwarding.targets.is_empty() {
             let what = format!("forwarding {forwarding}");
             self.change_setting(&what, self.step(RestoreStep::Forwarding { forwarding }))?;
         }
         Ok(())
-    }
-
-    /// Returns the present addresses of the backed-up targets, without the accounts that are gone.
-    fn forwarding_targets(&mut self, past: &Forwarding) -> Result<Vec<Address>, RestoreError> {
-        let mut targets = Vec::new();
-        for target in &past.targets {
-            let current = match past.binding(target) {
-                Some(binding) => self.locate_target(binding)?,
-                None => Some(target.clone()),
-            };
-            if current.is_none() && self.is_new {
-                let note = format!("Not restored: forwarding to {target}, whose account is gone.");
-                self.report.notes.push(note);
-            }
-            targets.extend(current);
-        }
-        Ok(targets)
-    }
-
-    /// Returns `None` if the account was removed before the backup, or its address has a new owner.
-    fn locate_target(&self, binding: &TargetBinding) -> Result<Option<Address>, RestoreError> {
-        let (directory, live) = (self.restore.directory, self.restore.live);
-        // Damage to the backup's directory is reported separately.
-        let Ok(Some(record)) = directory.read(meta_query::account_by_id(binding.account)) else {
-            return Ok(None);
-        };
-        let address = match live.locate(&record, self.restore.server) {
-            Ok(Some(address)) => address,
-            // The account may be restored next.
-            Ok(None) => record.address,
-            Err(RestoreError::Refused(_)) => return Ok(None),
-            Err(error) => return Err(error),
-        };
-        let current = binding.address_of(address);
-        let mut entered = binding.target.to_lowercase();
-        entered.domain = live.primary_domain(&entered.domain).clone();
-        Ok(Some(match entered == current.to_lowercase() {
-            true => binding.target.clone(),
-            false => current,
-        }))
     }
 
     /// Changes a setting of a recreated account. For an existing account, reports the difference.
@@ -204,6 +170,27 @@ impl SieveTransfer<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns a backed-up forwarding with current addresses, and the targets whose accounts are gone.
+pub(super) fn current_forwarding(
+    restore: &AccountRestore<'_>,
+    past: &Forwarding,
+) -> Result<(ForwardingInfo, Vec<Address>), RestoreError> {
+    let counterparts = Counterparts::load(restore)?;
+    let (mut targets, mut gone) = (Vec::new(), Vec::new());
+    for target in &past.targets {
+        let current = match past.binding(target) {
+            Some(binding) => counterparts.bound_target(binding)?,
+            None => counterparts.target(target)?,
+        };
+        match current {
+            Some(address) => targets.push(address),
+            None => gone.push(target.clone()),
+        }
+    }
+    let keep_copy = past.keep_copy;
+    Ok((ForwardingInfo { targets, keep_copy }, gone))
 }
 
 /// Adds the Sieve scripts that a domain lacks. A script that has changed is only reported.

@@ -4,6 +4,8 @@
 //! follows a rename, and never reaches the next owner of the address. An alias stays an address,
 //! because its targets are meant to change.
 
+use std::collections::BTreeMap;
+
 use mailrook_store_api::{
     StoreError,
     shard::{SieveChange, TargetBinding},
@@ -82,6 +84,32 @@ impl SieveStore {
         let change = SieveChange::SetForwarding(bound);
         let state = Some(sieve.forwarding_state);
         self.change(account, change, state).await.map(drop)
+    }
+
+    /// Binds the targets whose accounts were removed to the accounts `restored` from them, and returns
+    /// these targets.
+    pub async fn rebind_forwarding(
+        &self,
+        account: AccountId,
+        restored: &BTreeMap<AccountId, AccountId>,
+    ) -> Result<Vec<Address>, SieveError> {
+        let sieve = match self.list(account).await {
+            Err(SieveError::NoSuchAccount) => return Ok(Vec::new()),
+            result => result?,
+        };
+        let (mut forwarding, mut targets) = (sieve.forwarding, Vec::new());
+        for binding in &mut forwarding.bindings {
+            if let Some(new) = restored.get(&binding.account) {
+                binding.account = *new;
+                targets.push(binding.target.clone());
+            }
+        }
+        if !targets.is_empty() {
+            let change = SieveChange::SetForwarding(forwarding);
+            self.change(account, change, Some(sieve.forwarding_state))
+                .await?;
+        }
+        Ok(targets)
     }
 
     /// Adds a binding for each unbound target that is an account's address.

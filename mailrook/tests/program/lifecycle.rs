@@ -173,6 +173,6 @@ fn domain_restore_recreates_rules_before_accounts() {
     assert!(!after.contains("rule"), "{said}");
     let grant = "Restored: send-as grant of bob@a.test for ann@a.test.";
     assert!(after.contains(grant), "{said}");
-    // Shares of single mailboxes are not restored.
-    assert!(!said.contains("Restored: share"), "{said}");
+    let share = "Restored: share of INBOX of bob@a.test for staff@a.test";
+    assert!(after.contains(share), "{said}");
 }

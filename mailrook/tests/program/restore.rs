@@ -1,5 +1,7 @@
 //! Mail that comes back from a backup: to a running server, and on a new machine.
 
+mod recreation;
+
 use std::{collections::BTreeSet, fs, path::Path, process::Command};
 
 use mailrook_admin_api::{AdminClient, MailboxShare};

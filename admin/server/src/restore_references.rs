@@ -1,0 +1,109 @@
+//! Moves other accounts' references from a removed account to the one that was restored from it.
+//!
+//! ACLs and forwarding keep the ID of a removed account. Only these live entries are rebound, so
+//! nothing returns that its owner has revoked or replaced.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use mailrook_admin_api::{RestoreReply, RestoredAccount, ShareGrantee};
+use mailrook_store_api::{
+    ShareAudience, SharingOwners,
+    meta::AccountRecord,
+    shard::{AclGrantee, MailboxRef},
+};
+use mailrook_types::{AccountId, Address, Feature, Rights};
+
+use super::{
+    quota::{ShardTask, run_on_shards},
+    request_handler::{AdminError, PAGE, RequestHandler},
+};
+
+/// Timeout for one account's forwarding: longer than a failover.
+const ACCOUNT_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl RequestHandler {
+    pub(super) async fn rebind_shares(
+        &self,
+        removed: u64,
+        user: &AccountRecord,
+    ) -> Result<RestoreReply, AdminError> {
+        let removed = self.require_removed(removed).await?;
+        let (mut references, next) = (Vec::new(), None);
+        if self.mailstore.has_feature(Feature::Sharing).await? {
+            let index =
+                SharingOwners::read(&*self.tables, &ShareAudience::Account(removed)).await?;
+            let owners: Vec<AccountId> = index.owners().collect();
+            for owner in owners {
+                if let Some(owner) = self.directory.account_by_id(owner).await? {
+                    references.extend(self.rebind_acls(&owner, removed, user).await?);
+                }
+            }
+        }
+        Ok(RestoreReply::Rebound { references, next })
+    }
+
+    pub(super) async fn rebind_forwarding(
+        &self,
+        accounts: Vec<RestoredAccount>,
+        after: Option<Address>,
+    ) -> Result<RestoreReply, AdminError> {
+        let mut ids = BTreeMap::new();
+        for RestoredAccount { removed, user } in accounts {
+            let removed = self.require_removed(removed).await?;
+            ids.insert(removed, self.known_account(&user).await?.id);
+        }
+        let records = self.account_records(None, after, PAGE).await?;
+        let mut tasks: Vec<ShardTask<'_, Vec<Address>>> = Vec::new();
+        for record in &records {
+            let rebind = self.sieve.rebind_forwarding(record.id, &ids);
+            tasks.push((record.shard, Box::pin(async move { Ok(rebind.await?) })));
+        }
+        let results = run_on_shards(tasks, ACCOUNT_TIMEOUT).await;
+        let mut references = Vec::new();
+        for (record, targets) in records.iter().zip(results) {
+            for target in targets? {
+                references.push(format!("forwarding of {} to {target}", record.address));
+            }
+        }
+        let next = records.last().map(|last| last.address.clone());
+        Ok(RestoreReply::Rebound { references, next })
+    }
+
+    async fn rebind_acls(
+        &self,
+        owner: &AccountRecord,
+        removed: AccountId,
+        user: &AccountRecord,
+    ) -> Result<Vec<String>, AdminError> {
+        let (old, new) = (AclGrantee::Account(removed), AclGrantee::Account(user.id));
+        let with = ShareGrantee::User(user.address.clone());
+        let list = self.mailstore.mailboxes_by_prefix(owner.id, "").await?;
+        let mut references = Vec::new();
+        for info in list.unwrap_or_default().mailboxes {
+            let (id, name) = (info.status.id, info.name.as_str());
+            let acl = self.mailstore.access_list(owner.id, MailboxRef::Id(id));
+            let acl = acl.await?.unwrap_or_default();
+            let Some(entry) = acl.iter().find(|entry| entry.grantee == old) else {
+                continue;
+            };
+            if acl.iter().all(|entry| entry.grantee != new) {
+                let (owner, rights) = (&owner.address, entry.rights.to_string());
+                self.share(owner, name, &with, &rights).await?;
+                references.push(format!("share of {name} of {owner} for {with} ({rights})"));
+            }
+            self.replace_acl_entry(owner.id, id, old, Rights::NONE)
+                .await?;
+        }
+        Ok(references)
+    }
+
+    async fn require_removed(&self, id: u64) -> Result<AccountId, AdminError> {
+        match self.directory.account_by_id(AccountId(id)).await? {
+            None => Ok(AccountId(id)),
+            Some(record) => Err(AdminError::Refused(format!(
+                "the ID {} belongs to {}, which keeps its references",
+                record.id, record.address
+            ))),
+        }
+    }
+}

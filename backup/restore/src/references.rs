@@ -1,0 +1,137 @@
+//! Restore of the shares and forwarding that lead from and to recreated accounts.
+//!
+//! They come last, because their other end may be recreated by the same restore.
+
+use mailrook_admin_api::{AdminRequest, RestoreStep, RestoredAccount, restore_calls};
+use mailrook_store_api::{
+    meta::AccountRecord,
+    shard::{AclEntry, Forwarding},
+};
+use mailrook_types::Address;
+
+use super::{
+    account::AccountRestore, account_state::AccountState, error::RestoreError,
+    live_account::LiveAccount, policies::PolicyReport, shares::PastShares,
+    sieve::current_forwarding,
+};
+
+/// Maximum number of restored accounts for which one request searches the forwarding.
+const ACCOUNTS_PER_SEARCH: usize = 1_000;
+
+/// Backed-up references of a recreated account to others.
+pub(super) struct References {
+    record: AccountRecord,
+    /// Current address of the account.
+    address: Address,
+    /// ACL of each shared mailbox that the account has again.
+    acls: Vec<(String, Vec<AclEntry>)>,
+    forwarding: Forwarding,
+}
+
+impl References {
+    pub(super) fn read(
+        state: &AccountState<'_>,
+        record: &AccountRecord,
+        address: &Address,
+        target: &LiveAccount<'_>,
+    ) -> Result<References, RestoreError> {
+        let mut acls = Vec::new();
+        for info in state.mailboxes()?.mailboxes {
+            let acl = state.acl(info.status.id)?;
+            if !acl.is_empty() && target.mailboxes.contains(info.name.as_str()) {
+                acls.push((info.name.to_string(), acl));
+            }
+        }
+        let forwarding = match state.sieve() {
+            // The restore of the scripts has reported it.
+            Err(RestoreError::Damaged(_)) => Forwarding::default(),
+            result => result?.sieve.forwarding,
+        };
+        Ok(References {
+            record: record.clone(),
+            address: address.clone(),
+            acls,
+            forwarding,
+        })
+    }
+
+    fn restore(
+        &self,
+        restore: &AccountRestore<'_>,
+        report: &mut PolicyReport,
+    ) -> Result<(), RestoreError> {
+        let user = &self.address;
+        let target = LiveAccount::new(user.clone(), restore.server);
+        let shares = PastShares::load(restore, &self.record, user)?;
+        for (name, acl) in &self.acls {
+            shares.grant(&target, name, acl, report)?;
+        }
+        let (forwarding, gone) = current_forwarding(restore, &self.forwarding)?;
+        for address in gone {
+            report.notes.push(format!(
+                "Not restored for {user}: forwarding to {address}, whose account is gone."
+            ));
+        }
+        if forwarding.targets.is_empty() {
+            return Ok(());
+        }
+        let (live, _) = target.call(AdminRequest::sieve_show(user.clone()))?;
+        if live.forwarding.targets.is_empty() {
+            let what = format!("forwarding of {user} {forwarding}");
+            let sent = target.step(RestoreStep::Forwarding { forwarding });
+            report.record(&what, sent.map(|()| vec![what.clone()]))?;
+        }
+        Ok(())
+    }
+}
+
+/// Restores the references from and to `accounts`, which `restore.live` must already contain.
+pub(super) fn restore_references(
+    restore: &AccountRestore<'_>,
+    accounts: &[References],
+) -> Result<PolicyReport, RestoreError> {
+    let mut report = PolicyReport::default();
+    for account in accounts {
+        account.restore(restore, &mut report)?;
+    }
+    // In another cluster, the old IDs belonged to other people.
+    let past = restore.directory.accounts()?;
+    if !past.iter().any(|record| restore.live.has_original(record)) {
+        return Ok(report);
+    }
+    for References {
+        record, address, ..
+    } in accounts
+    {
+        let call = restore_calls::rebind_shares(address.clone(), record.id.0);
+        report.record(&format!("shares for {address}"), restore.server.send(call))?;
+    }
+    for some in accounts.chunks(ACCOUNTS_PER_SEARCH) {
+        report.record(
+            "forwarding of other accounts",
+            rebind_forwarding(restore, some),
+        )?;
+    }
+    Ok(report)
+}
+
+fn rebind_forwarding(
+    restore: &AccountRestore<'_>,
+    accounts: &[References],
+) -> Result<Vec<String>, RestoreError> {
+    let restored = |of: &References| RestoredAccount {
+        removed: of.record.id.0,
+        user: of.address.clone(),
+    };
+    let (mut all, mut after) = (Vec::new(), None);
+    loop {
+        let (user, accounts) = (accounts[0].address.clone(), accounts.iter().map(restored));
+        let call = restore_calls::rebind_forwarding(user, accounts.collect(), after);
+        let (references, next) = restore.server.send(call)?;
+        all.extend(references);
+        if next.is_none() {
+            return Ok(all);
+        }
+        after = next;
+    }
+}

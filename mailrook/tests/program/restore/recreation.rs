@@ -1,0 +1,248 @@
+//! Settings and references that return with a recreated object, however often the restore is
+//! interrupted.
+
+use std::{
+    collections::HashSet,
+    fs,
+    io::{BufRead, BufReader, Read, Write},
+    os::unix::net::{UnixListener, UnixStream},
+    path::Path,
+    process::Stdio,
+    thread,
+};
+
+use super::{USER, append, content, login, shares, start_with_user};
+use crate::{
+    by_hand::{Machines, Node},
+    harness::{mailrook, outcome},
+};
+
+const IDENTITIES: &str = "/private/vendor/mailrook/identities";
+
+/// Runs one command per line, and returns their output.
+fn run(node: &Node, lines: &str) -> String {
+    let done = |line: &str| node.done(&Vec::from_iter(line.split_whitespace()));
+    lines.lines().map(done).collect()
+}
+
+/// Starts a server whose user has the annotated mailbox Staff. Returns the command that makes a
+/// backup, and the options that read it.
+fn start(machines: &mut Machines) -> (String, String) {
+    let [backup, key] = ["backup", "key"].map(|name| machines.data(name).display().to_string());
+    start_with_user(&mut machines.nodes[0]);
+    machines.nodes[0].done(&["backup", "key", &key]);
+    let mut imap = login(&machines.nodes[0]);
+    let identities = format!(r#"SETMETADATA "" ({IDENTITIES} "[]")"#);
+    for command in [
+        "CREATE Staff",
+        r#"SETMETADATA Staff (/private/comment "payroll")"#,
+        &identities,
+    ] {
+        let said = imap.tagged("e", command);
+        assert!(said.contains("e OK"), "{said}");
+    }
+    append(&mut imap, "Staff", "one");
+    (
+        format!("backup create --to {backup} --recipient {key}"),
+        format!("--from {backup} --key {key}"),
+    )
+}
+
+/// Mail, rights and settings of the site.
+fn site_state(node: &Node) -> String {
+    let mut state = run(
+        node,
+        "domain dkim list example.test --json
+         domain dkim list alias.test --json
+         alias list --json
+         rule list --json
+         account send-as list --json
+         share list --account alice@example.test --mailboxes --json
+         share list --account cy@other.test --mailboxes --json",
+    );
+    for user in [USER, "bob@example.test", "cy@other.test"] {
+        let shown = node.json(&["account", "show", user, "--json"]).unwrap();
+        state += &format!("{} {}\n", shown["sieve"], shown["account"]["disabled_by"]);
+    }
+    let mut imap = login(node);
+    state += &imap.tagged("e", "GETMETADATA Staff /private/comment");
+    state += &imap.tagged("e", &format!(r#"GETMETADATA "" {IDENTITIES}"#));
+    state + &format!("{:?}", content(&mut imap, "Staff"))
+}
+
+/// Reads an HTTP request or response; empty if the peer sends none.
+fn read_http(stream: &UnixStream) -> Vec<u8> {
+    let (mut reader, mut head) = (BufReader::new(stream), String::new());
+    while reader.read_line(&mut head).unwrap() > 2 {}
+    let fields = head.to_lowercase();
+    let length = fields
+        .lines()
+        .find_map(|line| line.strip_prefix("content-length: "));
+    let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
+    reader.read_exact(&mut body).unwrap();
+    [head.into_bytes(), body].concat()
+}
+
+/// Relays requests up to the first that is not in `seen`. That one takes effect, but its reply is
+/// lost and the listener closes, so the client cannot clean up.
+fn relay(listener: UnixListener, server: &Path, seen: &mut HashSet<Vec<u8>>) {
+    loop {
+        let (mut client, _) = listener.accept().unwrap();
+        let request = read_http(&client);
+        if request.is_empty() {
+            return;
+        }
+        let mut upstream = UnixStream::connect(server).unwrap();
+        upstream.write_all(&request).unwrap();
+        let reply = read_http(&upstream);
+        let is_listing = String::from_utf8_lossy(&request).contains("list\"");
+        if !is_listing && seen.insert(request) {
+            return;
+        }
+        client.write_all(&reply).unwrap();
+    }
+}
+
+/// Repeats a command until it succeeds, interrupting it once after each of its steps. Calls `check`
+/// after each interruption, and returns their number.
+fn interrupt_each_step(node: &Node, line: &str, check: &dyn Fn()) -> usize {
+    let server = node.config().with_extension("").join("admin.sock");
+    let [socket, config] = ["sock", "relay"].map(|end| node.config().with_extension(end));
+    let text = fs::read_to_string(node.config()).unwrap();
+    fs::write(&config, format!("{text}[admin]\nsocket = {socket:?}\n")).unwrap();
+    let mut seen = HashSet::new();
+    loop {
+        let (listener, before) = (UnixListener::bind(&socket).unwrap(), seen.len());
+        let (code, printed, said) = thread::scope(|scope| {
+            scope.spawn(|| relay(listener, &server, &mut seen));
+            let mut command = mailrook(&[]);
+            command.arg("--config").arg(&config).args(line.split(' '));
+            let output = command.stdin(Stdio::null()).output();
+            // Ends the relay, unless it has closed already.
+            let _ = UnixStream::connect(&socket);
+            outcome(&output.unwrap())
+        });
+        fs::remove_file(&socket).unwrap();
+        if seen.len() == before {
+            assert_eq!(code, 0, "{printed}{said}");
+            return before;
+        }
+        assert!(before < 200, "no progress: {printed}{said}");
+        check();
+    }
+}
+
+#[test]
+fn interrupted_restores_end_as_one_whole_restore_does() {
+    let mut machines = Machines::new(1);
+    let (back_up, from) = start(&mut machines);
+    let node = &machines.nodes[0];
+    run(
+        node,
+        "domain alias add alias.test example.test
+         domain dkim rotate example.test --every 180d
+         domain dkim rotate alias.test --every 90d
+         domain add other.test
+         account add bob@example.test --no-password
+         account add cy@other.test --no-password
+         alias add team@example.test alice@example.test bob@example.test
+         alias senders team@example.test local
+         rule add --sender spam@far.test --action reject --domain example.test
+         account send-as add bob@example.test alice@example.test
+         share add alice@example.test team@example.test read --mailbox INBOX
+         share add alice@example.test bob@example.test read --mailbox Staff
+         share add cy@other.test alice@example.test read --mailbox INBOX
+         account forward set cy@other.test alice@example.test
+         account forward set alice@example.test bob@example.test
+         account forward set bob@example.test bob@far.test
+         account disable bob@example.test",
+    );
+    let before = site_state(node);
+    let remove = format!(
+        "{back_up}
+         account remove alice@example.test --yes
+         account remove bob@example.test --yes
+         domain alias remove alias.test --yes
+         domain remove example.test --yes"
+    );
+    let restore = format!("restore domain example.test {from}");
+
+    run(node, &remove);
+    let said = run(node, &restore);
+    for item in [
+        "DKIM keys of alias.test",
+        "webmail identities",
+        "share of Staff of alice",
+        "share of INBOX of cy",
+        "forwarding of cy",
+    ] {
+        assert!(said.contains(&format!("Restored: {item}")), "{said}");
+    }
+    assert_eq!(site_state(node), before);
+
+    let show = |user: &str| node.json(&["account", "show", user, "--json"]);
+    let id = show("bob@example.test").unwrap()["account"]["id"].take();
+    let staged = format!("restoring-{}@example.test", id.as_str().unwrap());
+    let bob_does_not_forward = || {
+        if let Ok(bob) = show("bob@example.test").or_else(|_| show(&staged)) {
+            let sieve = bob["sieve"].to_string();
+            assert!(
+                !sieve.contains("far.test") || sieve.contains("get no mail"),
+                "{bob}"
+            );
+        }
+    };
+    run(node, &remove);
+    assert!(interrupt_each_step(node, &restore, &bob_does_not_forward) > 30);
+    assert_eq!(site_state(node), before);
+
+    // The restore has ended, so the objects keep their settings.
+    run(
+        node,
+        "account send-as remove bob@example.test alice@example.test",
+    );
+    let said = run(node, &restore);
+    assert!(!said.contains("Restored:"), "{said}");
+}
+
+#[test]
+fn shares_return_with_a_mailbox_or_account_but_not_to_successors() {
+    let mut machines = Machines::new(1);
+    let (back_up, from) = start(&mut machines);
+    let node = &machines.nodes[0];
+    let lines = format!(
+        "account add bob@example.test --no-password
+         account add cy@example.test --no-password
+         account add di@example.test --no-password
+         alias add team@example.test cy@example.test
+         alias add info@example.test alice@example.test
+         alias senders info@example.test local
+         share add alice@example.test bob@example.test read --mailbox Staff
+         share add alice@example.test cy@example.test read --mailbox Staff
+         share add alice@example.test team@example.test read --mailbox Staff
+         account send-as add team@example.test alice@example.test
+         account forward set alice@example.test di@example.test
+         {back_up}
+         account rename bob@example.test rob@example.test --drop-old-address
+         account remove cy@example.test --yes
+         account remove di@example.test --yes
+         account add cy@example.test --no-password
+         alias add team@example.test cy@example.test"
+    );
+    run(node, &lines);
+    let aliases = run(node, "alias list --json");
+    let restore = format!("restore account {USER} {from}");
+
+    assert!(login(node).tagged("e", "DELETE Staff").contains("e OK"));
+    interrupt_each_step(node, &restore, &|| {});
+    assert_eq!(shares(node), ["Staff:rob@example.test"]);
+    let comment = login(node).tagged("e", "GETMETADATA Staff /private/comment");
+    assert!(comment.contains("payroll"), "{comment}");
+
+    run(node, "account remove alice@example.test --yes");
+    interrupt_each_step(node, &restore, &|| {});
+    assert_eq!(shares(node), ["Staff:rob@example.test"]);
+    assert_eq!(run(node, "alias list --json"), aliases);
+    assert!(!run(node, "account send-as list").contains("team@"));
+    assert!(!super::sieve(node).to_string().contains("di@"));
+}
