@@ -8,6 +8,7 @@ use mailrook_types::{BlobHash, UploadId};
 
 use crate::{
     BodyChunk, BodyChunkCodec, BodySource, CommandRefusal, NewMessageBody, UploadChunkCommand,
+    body_repair,
     field_reader::Damage,
     key::{self, ExpiringEntry},
     limits::{CHUNKS_MAX, UNREFERENCED_BODY_RETENTION, UPLOAD_RETENTION_MAX, millis},
@@ -78,7 +79,8 @@ pub(crate) fn require_body(
     }
 }
 
-fn has_digests(
+/// True if the upload is open, and consists of the chunks with these digests.
+pub(crate) fn has_digests(
     view: &dyn WriteView,
     now: i64,
     id: UploadId,
@@ -128,8 +130,8 @@ pub(crate) fn read_upload(
     Ok(bytes)
 }
 
-/// Adds `messages` references to `body`, and stores it if it is new. [`require_body`] must have
-/// accepted it.
+/// Adds `messages` references to `body`, and stores it if it is new or damaged. [`require_body`]
+/// must have accepted it.
 pub(crate) fn add_reference(
     view: &mut dyn WriteView,
     now: i64,
@@ -138,6 +140,7 @@ pub(crate) fn add_reference(
 ) -> Result<(), KvError> {
     let record = match find(view.as_read_view(), &body.hash)? {
         Some(mut record) => {
+            body_repair::repair(view, now, body, &record)?;
             if let Some(expires_ms) = record.expires_ms.take() {
                 view.delete(
                     KeySpace::Index,
@@ -213,12 +216,13 @@ pub(crate) fn share_reference(view: &mut dyn WriteView, hash: &BlobHash) -> Resu
     Ok(())
 }
 
-/// Removes one reference. A body without references stays readable for a while.
+/// Removes one reference. A body without references stays readable for a while, and its size is
+/// returned.
 pub(crate) fn release_reference(
     view: &mut dyn WriteView,
     now: i64,
     hash: &BlobHash,
-) -> Result<(), KvError> {
+) -> Result<Option<u32>, KvError> {
     let mut record =
         find(view.as_read_view(), hash)?.ok_or(Damage("a message's body is missing"))?;
     record.refs = record
@@ -232,7 +236,7 @@ pub(crate) fn release_reference(
         view.put(KeySpace::Index, queue_key, PRESENT.to_vec());
     }
     view.put(KeySpace::Index, key::body(hash), record.encode());
-    Ok(())
+    Ok((record.refs == 0).then_some(record.size))
 }
 
 /// Deletes a body without references. Returns the number of its chunks.

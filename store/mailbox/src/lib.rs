@@ -14,6 +14,7 @@ mod account_move_record;
 mod annotation;
 mod apply;
 mod body;
+mod body_repair;
 mod check;
 mod chunk_owners;
 mod contact_records;
@@ -50,6 +51,7 @@ mod tracking;
 mod transaction;
 mod transmission;
 mod uid_bitmap;
+mod work_estimate;
 
 pub use check::check_invariants;
 pub use chunk_owners::{ChunkOwner, find_chunk_owners};

@@ -1,7 +1,7 @@
 //! Parts of attachments, stored once per shard under the BLAKE3 digest of their bytes.
 //!
 //! A part is referenced by chunks, of bodies and of unfinished uploads, and is deleted with the last
-//! of them. Counting reads only the index, so a damaged blob cannot stop a command.
+//! of them. Counting depends only on the index, so a damaged blob cannot stop a command.
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use crate::{
     transaction::WriteView,
 };
 
-/// Age at which a part is written again when it gains a reference. Otherwise new mail would inherit
-/// unnoticed damage to a years-old blob, which a single node cannot repair.
+/// Age at which a part is written again when it gains a reference. A younger one is likely in
+/// memory, so it is compared instead.
 const REWRITE_AFTER: Duration = Duration::from_secs(86_400);
 
 /// Prefix of the keys of all parts, in [`KeySpace::Index`] and in [`KeySpace::Body`].
@@ -101,6 +101,8 @@ pub(crate) fn add_references(
         if record.written_ms.is_none_or(|time| !recent.contains(&time)) {
             record.written_ms = Some(now);
             view.put(KeySpace::Body, key.clone(), bytes.to_vec());
+        } else {
+            rewrite_if_damaged(view, &key, bytes);
         }
         view.put(KeySpace::Index, key, record.encode());
         digests.push(digest);
@@ -112,6 +114,22 @@ pub(crate) fn add_references(
     view.put(KeySpace::Index, chunk_key.to_vec(), list.encode());
     write_usage(view, usage);
     Ok(list.digests)
+}
+
+/// Rewrites a part if it is damaged. Returns false if the index says that it has no value.
+pub(crate) fn repair(view: &mut dyn WriteView, key: &[u8], intact: &[u8]) -> Result<bool, KvError> {
+    let has_value = find(view.as_read_view(), key)?.is_some_and(|part| part.written_ms.is_some());
+    if has_value {
+        rewrite_if_damaged(view, key, intact);
+    }
+    Ok(has_value)
+}
+
+/// Leaves the record alone, because the damage is this replica's only.
+fn rewrite_if_damaged(view: &mut dyn WriteView, key: &[u8], intact: &[u8]) {
+    if !matches!(view.get(KeySpace::Body, key), Ok(Some(stored)) if stored == intact) {
+        view.put(KeySpace::Body, key.to_vec(), intact.to_vec());
+    }
 }
 
 /// Removes the references of a chunk, if it has any.

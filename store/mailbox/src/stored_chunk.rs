@@ -34,24 +34,39 @@ pub(crate) fn put(
     key: Vec<u8>,
     chunk: &BodyChunk,
 ) -> Result<(), KvError> {
-    let tagged = |bytes: &[u8], format: u8| [bytes, &[format]].concat();
-    let stored = match chunk.codec {
-        BodyChunkCodec::Raw => tagged(&chunk.bytes, RAW),
-        BodyChunkCodec::Lz4 => tagged(&chunk.bytes, LZ4),
-        BodyChunkCodec::Zstd => tagged(&chunk.bytes, ZSTD),
-        BodyChunkCodec::Split => match SplitChunk::decode(&chunk.bytes) {
-            Some(split) => {
-                let digests = part::add_references(view, now, &key, &split)?;
-                let parts = digests.iter().map(|digest| &digest[..]).collect();
-                let bytes = SplitChunk { parts, ..split }.encode();
-                tagged(&bytes, SPLIT_BY_DIGEST)
-            }
-            // As with the other codecs, malformed bytes fail their reader, not the shard.
-            None => tagged(&chunk.bytes, SPLIT),
-        },
+    let stored = match split(chunk) {
+        Some(split) => by_digest(&split, &part::add_references(view, now, &key, &split)?),
+        // Whatever the codec, malformed bytes fail their reader, not the shard.
+        None => self_contained(chunk),
     };
     view.put(KeySpace::Body, key, stored);
     Ok(())
+}
+
+/// Takes a chunk apart, if it has parts.
+pub(crate) fn split(chunk: &BodyChunk) -> Option<SplitChunk<'_>> {
+    match chunk.codec {
+        BodyChunkCodec::Split => SplitChunk::decode(&chunk.bytes),
+        _ => None,
+    }
+}
+
+/// Stored value of a chunk whose parts are stored under these digests.
+pub(crate) fn by_digest(split: &SplitChunk<'_>, digests: &[[u8; 32]]) -> Vec<u8> {
+    let parts = digests.iter().map(|digest| &digest[..]).collect();
+    let bytes = SplitChunk { parts, ..*split }.encode();
+    [&bytes[..], &[SPLIT_BY_DIGEST]].concat()
+}
+
+/// Stored value of a chunk that depends on no other value.
+pub(crate) fn self_contained(chunk: &BodyChunk) -> Vec<u8> {
+    let format = match chunk.codec {
+        BodyChunkCodec::Raw => RAW,
+        BodyChunkCodec::Lz4 => LZ4,
+        BodyChunkCodec::Zstd => ZSTD,
+        BodyChunkCodec::Split => SPLIT,
+    };
+    [&chunk.bytes[..], &[format]].concat()
 }
 
 /// Returns a chunk exactly as it was put.

@@ -580,6 +580,12 @@ pub enum MailboxRef {
     Name(MailboxName),
 }
 
+impl MailboxRef {
+    /// Target of an APPEND that only repairs damaged copies of its bodies. No mailbox has this ID,
+    /// so every version refuses the command, and adds no message.
+    pub const REPAIR_ONLY: MailboxRef = MailboxRef::Id(MailboxId(0));
+}
+
 /// Messages of one APPEND.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppendBatch {

@@ -1,10 +1,11 @@
 //! APPEND (RFC 9051 §6.3.12, RFC 3502, RFC 4315): all messages or none.
 
+use mailrook_kv::SpaceChange;
 use mailrook_types::{UidSet, UploadId};
 
 use crate::{
-    AccountOperationReply, AppendBatch, AppendResult, CommandRefusal, NewMessageBody, QuotaLimit,
-    body,
+    AccountOperationReply, AppendBatch, AppendResult, BodySource, CommandRefusal, NewMessage,
+    NewMessageBody, QuotaLimit, body, body_repair,
     limits::APPEND_CHUNKS_MAX,
     mailbox_names, message,
     record::IndexRecord,
@@ -34,6 +35,24 @@ pub(crate) fn apply_with_uids(
     freed: FreedQuota,
     wanted: &UidSet,
 ) -> HandlerResult<AccountOperationReply> {
+    let reply = add_messages(account, append, freed, wanted);
+    for NewMessage { body, .. } in &append.messages {
+        account.charge_space(SpaceChange::Uploaded, body.size);
+        // The chunks of a refused message stay until their upload expires.
+        if reply.is_err() && matches!(body.source, BodySource::Uploaded { .. }) {
+            account.charge_space(SpaceChange::Released, body.size);
+        }
+    }
+    reply
+}
+
+fn add_messages(
+    account: &mut AccountEdit<'_>,
+    append: &AppendBatch,
+    freed: FreedQuota,
+    wanted: &UidSet,
+) -> HandlerResult<AccountOperationReply> {
+    body_repair::repair_if_requested(account.view, account.now, append)?;
     let mut mailbox = mailbox_names::open_mailbox(account, &append.mailbox)?;
     let count = append.messages.len() as u64;
     mailbox.make_room(count)?;

@@ -27,7 +27,9 @@ pub(super) fn check(
         }
         for (chunk, value) in all_key_values(check.view, KeySpace::Body, &[tag])? {
             let listed = part::listed_keys(check.view, &chunk)?;
-            check.expect(listed == chunk_part_keys(&value), || {
+            // A chunk that was repaired from another encoding needs no parts.
+            let needed = chunk_part_keys(&value);
+            check.expect(needed == listed || needed.is_empty(), || {
                 format!("chunk {chunk:02x?} does not match its part list")
             });
             for part in listed {

@@ -16,6 +16,9 @@ use crate::{
     scan::scan,
 };
 
+/// Maximum size of the bodies that one query verifies: a fraction of a second on a hard disk.
+const VERIFIED_BYTES_MAX: u32 = 32 << 20;
+
 pub(super) fn move_progress(
     view: &dyn ReadView,
     account: AccountId,
@@ -167,13 +170,19 @@ fn moved_message_detail(
     })
 }
 
+/// Returns the bodies that a move must copy: all that are not verified to be readable here.
 pub(super) fn missing_bodies(
     view: &dyn ReadView,
     hashes: &[BlobHash],
 ) -> Result<Vec<BlobHash>, KvError> {
-    let mut missing = Vec::new();
+    let (mut missing, mut room) = (Vec::new(), VERIFIED_BYTES_MAX);
     for hash in hashes {
-        if body::find(view, hash)?.is_none() {
+        let Some(record) = body::find(view, hash)?.filter(|record| record.size <= room) else {
+            missing.push(*hash);
+            continue;
+        };
+        room -= record.size;
+        if (0..record.chunks).any(|chunk| body::chunks(view, hash, chunk, 1).is_err()) {
             missing.push(*hash);
         }
     }

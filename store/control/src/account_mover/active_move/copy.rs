@@ -185,9 +185,13 @@ impl ActiveMove<'_> {
         if hashes.is_empty() {
             return Ok(());
         }
-        let query = shard_query::bodies_missing(hashes);
+        let query = shard_query::bodies_missing(hashes.clone());
         let missing = self.mover.shards.read_shard(self.account_move.to, query);
-        let missing = missing.await?.into_iter().collect();
+        let missing = match missing.await {
+            // The copies repair the target's.
+            Err(StoreError::Damaged(_)) => HashSet::from_iter(hashes),
+            missing => HashSet::from_iter(missing?),
+        };
         self.bring_bodies(pairs, &missing).await
     }
 

@@ -1,0 +1,185 @@
+//! Two replicas apply the same log, and one of them has a damaged value.
+
+use std::ops::ControlFlow;
+
+use mailrook_kv::{
+    KeySpace, KvError, KvStore, KvWriteBatch, MemoryStore, ReadView, ScanDirection, StateMachine,
+    WriteOverlay,
+};
+use mailrook_types::{OperationId, StoreClientId, Timestamp, UploadId};
+
+use crate::{
+    AccountCommand, AccountOperation, BodyChunk, BodyChunkCodec, BodySource, MailboxRef,
+    ShardCommand, ShardQuery, ShardStateMachine, UploadChunkCommand, check_invariants,
+    execute_query, scan::all_key_values, shard_digest, testing::*,
+};
+
+const CORRUPT: &[u8] = b"corrupt";
+const TO_INBOX: MailboxRef = MailboxRef::Id(INBOX);
+
+/// View in which a [`CORRUPT`] value fails its checksum.
+struct Checksummed<'a>(&'a dyn ReadView);
+
+impl ReadView for Checksummed<'_> {
+    fn get(&self, space: KeySpace, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
+        match self.0.get(space, key)? {
+            Some(value) if value == CORRUPT => Err(KvError::Damaged("CRC mismatch".to_owned())),
+            value => Ok(value),
+        }
+    }
+
+    fn scan(
+        &self,
+        space: KeySpace,
+        start: &[u8],
+        end: &[u8],
+        direction: ScanDirection,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+    ) -> Result<(), KvError> {
+        self.0.scan(space, start, end, direction, visit)
+    }
+}
+
+/// Commands of operation `n`, which appends the body with this number.
+fn commands(
+    n: u64,
+    mailbox: MailboxRef,
+    number: u8,
+    chunk: &BodyChunk,
+    is_uploaded: bool,
+) -> Vec<ShardCommand> {
+    let AccountOperation::Append(mut batch) = append(mailbox, 1) else {
+        unreachable!()
+    };
+    let mut commands = Vec::new();
+    batch.messages[0].body = body(number);
+    batch.messages[0].body.source = if is_uploaded {
+        let upload = UploadId(n.into());
+        commands.push(ShardCommand::Upload(UploadChunkCommand {
+            upload,
+            index: 0,
+            expires: Timestamp(i64::MAX),
+            chunk: chunk.clone(),
+        }));
+        let digests = vec![*blake3::hash(&chunk.bytes).as_bytes()];
+        BodySource::Uploaded { upload, digests }
+    } else {
+        BodySource::Inline(vec![chunk.clone()])
+    };
+    commands.push(ShardCommand::Account(AccountCommand {
+        account: ACCOUNT,
+        op: OperationId {
+            client: StoreClientId(9),
+            sequence: 1,
+            number: n,
+            lowest_unanswered: n,
+        },
+        operation: AccountOperation::Append(batch),
+    }));
+    commands
+}
+
+/// Returns the replies.
+fn apply(world: &World, commands: &[ShardCommand]) -> Vec<Vec<u8>> {
+    let apply = |command: &ShardCommand| {
+        let snapshot = world.store.snapshot();
+        let checked = Checksummed(&snapshot);
+        let mut view = WriteOverlay::new(&checked as &dyn ReadView);
+        let applied = ShardStateMachine.apply(&mut view, world.now, &command.encode());
+        world.store.write(view.into_batch()).unwrap();
+        applied.unwrap().reply
+    };
+    commands.iter().map(apply).collect()
+}
+
+fn values(store: &MemoryStore) -> Vec<(Vec<u8>, Vec<u8>)> {
+    all_key_values(&store.snapshot(), KeySpace::Body, &[]).unwrap()
+}
+
+/// Corrupts the value at this position. Chunks come before parts.
+fn corrupt(store: &MemoryStore, position: usize) {
+    let mut batch = KvWriteBatch::default();
+    batch.put(
+        KeySpace::Body,
+        values(store).remove(position).0,
+        CORRUPT.to_vec(),
+    );
+    store.write(batch).unwrap();
+}
+
+/// Returns an intact replica, and one that was damaged between `first` and `second`.
+fn replicas(first: &[ShardCommand], position: usize, second: &[ShardCommand]) -> [MemoryStore; 2] {
+    let (intact, damaged) = (World::new(), World::new());
+    apply(&intact, first);
+    apply(&damaged, first);
+    corrupt(&damaged.store, position);
+    assert_eq!(apply(&intact, second), apply(&damaged, second));
+    let digest = |world: &World| shard_digest(&world.store.snapshot()).unwrap();
+    assert_eq!(digest(&intact), digest(&damaged));
+    let violations = check_invariants(&damaged.store.snapshot()).unwrap();
+    assert_eq!(violations, [""; 0], "{second:?}");
+    [intact.store, damaged.store]
+}
+
+fn text_chunk() -> BodyChunk {
+    BodyChunk {
+        codec: BodyChunkCodec::Lz4,
+        bytes: b"text".to_vec(),
+    }
+}
+
+/// Whether the first copy is uploaded, and whether the second is.
+const TRANSFERS: [(bool, bool); 4] = [(false, false), (false, true), (true, false), (true, true)];
+
+#[test]
+fn same_message_repairs_each_chunk_and_part() {
+    let (text, split) = (text_chunk(), split_chunk(&["one", "two"]));
+    for (chunk, position) in [(&text, 0), (&split, 0), (&split, 1), (&split, 2)] {
+        for (was_uploaded, is_uploaded) in TRANSFERS {
+            for mailbox in [TO_INBOX, MailboxRef::REPAIR_ONLY] {
+                let first = commands(1, TO_INBOX, 1, chunk, was_uploaded);
+                let second = commands(2, mailbox, 1, chunk, is_uploaded);
+                let [intact, repaired] = replicas(&first, position, &second);
+                assert_eq!(values(&intact), values(&repaired), "{second:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn other_message_repairs_a_recent_part() {
+    for (was_uploaded, is_uploaded) in TRANSFERS {
+        let first = commands(1, TO_INBOX, 1, &split_chunk(&["logo"]), was_uploaded);
+        let second = commands(2, TO_INBOX, 2, &split_chunk(&["logo", "x"]), is_uploaded);
+        let [intact, repaired] = replicas(&first, 1, &second);
+        assert_eq!(values(&intact), values(&repaired));
+    }
+}
+
+#[test]
+fn other_encoding_replaces_only_a_damaged_chunk() {
+    let (text, one, two) = (text_chunk(), split_chunk(&["one"]), split_chunk(&["two"]));
+    for (old, new) in [(&text, &one), (&one, &text), (&one, &two)] {
+        for (was_uploaded, is_uploaded) in TRANSFERS {
+            let first = commands(1, TO_INBOX, 1, old, was_uploaded);
+            let second = commands(2, TO_INBOX, 1, new, is_uploaded);
+            for (store, expected) in replicas(&first, 0, &second).iter().zip([old, new]) {
+                let read = crate::body::chunks(&store.snapshot(), &body(1).hash, 0, 1);
+                assert_eq!(read.unwrap(), Some(vec![expected.clone()]));
+            }
+        }
+    }
+}
+
+#[test]
+fn move_does_not_rely_on_a_damaged_body() {
+    let mut world = World::new();
+    world.append_chunk(1, split_chunk(&["logo"]));
+    corrupt(&world.store, 1);
+    let query = ShardQuery::BodiesMissing(vec![body(1).hash]);
+    let answer = execute_query(&Checksummed(&world.store.snapshot()), world.now, &query);
+    assert_eq!(
+        answer.unwrap(),
+        crate::ShardAnswer::BodiesMissing(vec![body(1).hash])
+    );
+}
