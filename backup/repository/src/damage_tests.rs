@@ -614,3 +614,31 @@ fn a_pack_that_is_mostly_unused_by_bytes_is_freed() {
     }
     assert!(site.stored_bytes() < 70_000, "{}", site.stored_bytes());
 }
+
+#[test]
+fn either_index_file_restores_the_other() {
+    for folder in ["indexes", "index-copies"] {
+        for is_removed in [false, true] {
+            let site = Site::new();
+            let state = State::random(1, 20);
+            let first = site.back_up(&site.create(), &[(1, &state)], 1);
+            let path = files(&site.folder().join(folder)).remove(0);
+            let (intact, stored_bytes) = (fs::read(&path).unwrap(), site.stored_bytes());
+            match is_removed {
+                true => fs::remove_file(&path).unwrap(),
+                false => flip(&path, 800),
+            }
+            assert!(State::read(&site.reader(), &first, 1) == state);
+            let is_as_of_earlier_release = is_removed && folder == "index-copies";
+            let verified = verify(&site);
+            assert_eq!(verified.problems.is_empty(), is_as_of_earlier_release);
+            assert_eq!(verified.damaged_time_ms, None);
+
+            site.back_up(&site.open().unwrap(), &[(1, &state)], 2);
+            assert_eq!(fs::read(&path).unwrap(), intact);
+            assert_eq!(site.stored_bytes(), stored_bytes);
+            let verified = verify(&site);
+            assert_eq!([verified.problems, verified.losses].concat(), [""; 0]);
+        }
+    }
+}

@@ -151,7 +151,7 @@ fn run(seed: u64) {
         let at = numbers.below(2) as usize;
         match numbers.below(10) {
             0..3 => {
-                let killed = mortal_writer(&site, numbers.below(14));
+                let killed = mortal_writer(&site, numbers.below(17));
                 let done = killed.and_then(|writer| site.try_back_up(&writer, &groups, now_ms));
                 if let Ok(id) = done {
                     committed.insert(id, states.clone());

@@ -19,7 +19,7 @@ use crate::{
 /// A pack counts as small if its size is below the full pack size divided by this value. Small
 /// packs are merged once their total size would fill a pack. Each backup leaves one partial pack
 /// per group.
-const SMALL_PART: u64 = 4;
+pub(crate) const SMALL_PART: u64 = 4;
 
 /// Maps object ids to the packs that contain them.
 #[derive(Default)]
@@ -245,7 +245,9 @@ mod tests {
         synthetic.back_up(&writer);
         let reader = site.reader();
         synthetic.restore(&reader);
-        std::fs::remove_dir_all(site.folder().join("indexes")).unwrap();
+        for folder in ["indexes", "index-copies"] {
+            std::fs::remove_dir_all(site.folder().join(folder)).unwrap();
+        }
         synthetic.restore(&reader);
     }
 

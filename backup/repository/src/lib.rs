@@ -27,6 +27,7 @@ mod format;
 mod group_writer;
 mod health;
 mod index_cache;
+mod index_copies;
 #[cfg(test)]
 mod interruption_tests;
 mod inventory;

@@ -14,9 +14,10 @@ use crate::{
     KeyError, Recipient,
     age::{self, SealedFile},
     secrets::ObjectId,
+    upload::PackLimits,
 };
 
-/// Size at which a pack is uploaded. Large enough to need few requests, small enough to redo
+/// Size of a full pack. Large enough to need few requests, small enough to redo
 /// cheaply after a failure.
 pub(crate) const PACK_BYTES: usize = 32 * 1024 * 1024;
 /// Headroom for the last object, the header and all chunk tags. A record run can be 512 KiB long.
@@ -44,6 +45,11 @@ impl PackId {
     /// Name of the pack's index file.
     pub(crate) fn index_file(self) -> String {
         format!("indexes/{self}")
+    }
+
+    /// Names of the index file and of its copy, which has the same bytes.
+    pub(crate) fn index_files(self) -> [String; 2] {
+        [self.index_file(), format!("index-copies/{self}")]
     }
 
     /// Name of the file that marks the pack for removal.
@@ -104,10 +110,10 @@ impl PackIndex {
 pub(crate) struct PackBuffers(Mutex<Vec<Vec<u8>>>);
 
 impl PackBuffers {
-    /// Takes a buffer from the pool. The last object may extend beyond [`PACK_BYTES`].
+    /// Takes a buffer from the pool. The last object may extend beyond [`PackLimits::bytes`].
     pub(crate) fn take(&self) -> Vec<u8> {
         let kept = self.0.lock().pop();
-        kept.unwrap_or_else(|| Vec::with_capacity(PACK_BYTES + LAST_OBJECT_BYTES))
+        kept.unwrap_or_else(|| Vec::with_capacity(PackLimits::current().bytes + LAST_OBJECT_BYTES))
     }
 
     /// Returns a file's buffer to the pool, unless it is still shared.
@@ -156,7 +162,7 @@ impl PackBuilder {
 
     /// True once the pack is large enough to upload.
     pub(crate) fn is_full(&self) -> bool {
-        self.file.plain_len() >= PACK_BYTES
+        self.file.plain_len() >= PackLimits::current().bytes
     }
 
     /// Encrypts the pack. Returns its id, file contents and index.

@@ -76,6 +76,12 @@ impl Pruning<'_> {
         }
     }
 
+    fn remove_index(&self, pack: PackId) -> Result<(), BackupError> {
+        pack.index_files()
+            .iter()
+            .try_for_each(|name| self.remove(name))
+    }
+
     fn run(mut self, keep: &Retention, now_ms: i64) -> Result<Pruned, BackupError> {
         let repository = &self.writer.repository;
         // Read the marks first: a snapshot committed after this read references no pack that has
@@ -237,7 +243,7 @@ impl Pruning<'_> {
         let needed = self.needed_packs(&new)?;
         for (pack, bytes) in &packs {
             if !needed.contains(pack) {
-                self.remove(&pack.index_file())?;
+                self.remove_index(*pack)?;
                 self.remove(&pack.file())?;
                 self.pruned.bytes += bytes;
             }
@@ -266,7 +272,8 @@ impl Pruning<'_> {
     /// Marks unreferenced packs, and removes those whose grace period has expired.
     fn prune_packs(&mut self, marks: &Marks, needed: &HashSet<PackId>) -> Result<(), BackupError> {
         let storage = &self.writer.repository.storage;
-        let indexed = self.writer.repository.file_lengths("indexes")?;
+        let mut indexed = self.writer.repository.file_lengths("indexes")?;
+        indexed.extend(self.writer.repository.file_lengths("index-copies")?);
         let mut left = HashSet::new();
         for file in storage.list("packs", "")? {
             let Some(pack) = PackId::parse(&file.name) else {
@@ -278,7 +285,7 @@ impl Pruning<'_> {
                     self.remove(&pack.removal_file())?;
                 }
             } else if marked_for.is_some_and(|age| *age >= REMOVAL_AFTER_MS) {
-                self.remove(&pack.index_file())?;
+                self.remove_index(pack)?;
                 self.remove(&pack.file())?;
                 self.remove(&pack.removal_file())?;
                 self.pruned.bytes += file.bytes;
@@ -294,7 +301,7 @@ impl Pruning<'_> {
         }
         let is_orphan = |pack: &&PackId| !left.contains(*pack) && !needed.contains(*pack);
         for pack in indexed.keys().filter(is_orphan) {
-            self.remove(&pack.index_file())?;
+            self.remove_index(*pack)?;
         }
         // Marks whose pack is gone: the removal was interrupted before its last step.
         for pack in marks.age_ms.keys().filter(|pack| !left.contains(pack)) {

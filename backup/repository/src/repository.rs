@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use crate::{
     BackupError, BackupTarget, Identity, SnapshotId, SnapshotSummary,
@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// Number of indexes read concurrently. Indexes are small, so S3 request latency dominates.
-const INDEX_READERS: usize = 16;
+pub(crate) const INDEX_READERS: usize = 16;
 
 /// Readable snapshots, oldest first, and the errors of damaged ones.
 pub(crate) type SnapshotListing = (Vec<SnapshotSummary>, Vec<(SnapshotId, BackupError)>);
@@ -38,6 +38,8 @@ pub(crate) struct Repository {
     target: String,
     /// Local index cache, if enabled.
     pub(crate) cache: OnceLock<IndexCache>,
+    /// Packs that may have only one intact index file.
+    pub(crate) degraded_indexes: Mutex<HashSet<PackId>>,
 }
 
 impl Repository {
@@ -64,6 +66,7 @@ impl Repository {
             format_file,
             target,
             cache: OnceLock::new(),
+            degraded_indexes: Mutex::default(),
         })
     }
 
@@ -92,6 +95,7 @@ impl Repository {
             format_file: Some(text.into()),
             target: target.to_string(),
             cache: OnceLock::new(),
+            degraded_indexes: Mutex::default(),
         })
     }
 
@@ -117,9 +121,7 @@ impl Repository {
 
     /// Reads the index of a pack.
     pub(crate) fn read_index(&self, pack: PackId) -> Result<PackIndex, BackupError> {
-        let name = pack.index_file();
-        PackIndex::decode(&self.read_signed(&name)?)
-            .map_err(|error| self.damaged(&name, error.to_string()))
+        Ok(self.read_either_index(pack)?.index)
     }
 
     /// Reads the index of a pack through the local cache.
@@ -138,11 +140,9 @@ impl Repository {
         if let Some(index) = copy.and_then(|content| PackIndex::decode(&content).ok()) {
             return Ok(index);
         }
-        let file = self.storage.read(&name)?;
-        let file = file.ok_or_else(|| self.missing(&name))?;
-        let content = self.signed_content(&name, file.clone())?;
-        cache.write(pack, &file);
-        PackIndex::decode(&content).map_err(|error| self.damaged(&name, error.to_string()))
+        let file = self.read_either_index(pack)?;
+        cache.write(pack, &file.signed);
+        Ok(file.index)
     }
 
     /// Packs that have both a pack file and an index file.
@@ -163,9 +163,23 @@ impl Repository {
 
     /// Updates `known` from the repository. Skips indexes that fail verification.
     pub(crate) fn refresh(&self, known: &RwLock<KnownObjects>) -> Result<(), BackupError> {
-        let lengths = self.file_lengths("indexes")?;
+        let mut lengths = self.file_lengths("indexes")?;
+        let copy_lengths = self.file_lengths("index-copies")?;
         let pack_lengths = self.file_lengths("packs")?;
-        let damaged = DamageMarks::read(self)?.packs();
+        let marks = DamageMarks::read(self)?;
+        let (damaged, marked) = (marks.packs(), marks.by_file());
+        // Earlier releases write no copy, and leave it behind when they prune its pack.
+        for pack in pack_lengths.keys() {
+            let is_marked = |name: &String| marked.contains_key(name.as_str());
+            if lengths.get(pack) != copy_lengths.get(pack)
+                || pack.index_files().iter().any(is_marked)
+            {
+                self.degraded_indexes.lock().insert(*pack);
+            }
+            if let Some(length) = copy_lengths.get(pack) {
+                lengths.entry(*pack).or_insert(*length);
+            }
+        }
         let stored: HashSet<PackId> = lengths.keys().copied().collect();
         let missing: Vec<PackId> = {
             let mut known = known.write();

@@ -18,7 +18,7 @@ use crate::{
     damage::{DamageMark, DamageMarks},
     format::{FORMAT_COPY_FILE, FORMAT_FILE, Format},
     inventory::LATEST_FILE,
-    pack::PackId,
+    pack::{PackId, PackIndex},
     parallel,
     rate::new_pacer,
     recovery_points::position_in,
@@ -364,7 +364,7 @@ impl Verification<'_> {
     /// Verifies one pack. Returns the number of bytes read.
     fn pack(&self, pack: PackId, stored_len: Option<u64>) -> Result<u64, BackupError> {
         let (repository, name) = (self.repository, pack.file());
-        let index = repository.read_index(pack)?;
+        let index = self.index(pack)?;
         let stored_len = stored_len.ok_or_else(|| repository.missing(&name))?;
         if stored_len != index.file_len() {
             return Err(repository.damaged(&name, "length mismatch"));
@@ -379,6 +379,23 @@ impl Verification<'_> {
             return Err(repository.damaged(&name, "digest mismatch"));
         }
         Ok(stored_len)
+    }
+
+    /// Verifies both index files of a pack. Fails unless one of them is intact.
+    fn index(&self, pack: PackId) -> Result<PackIndex, BackupError> {
+        let [name, copy] = pack.index_files();
+        let read = |name: &str| self.repository.read_index_file(pack, name);
+        let (file, name, other) = match (read(&name), read(&copy)) {
+            // Earlier releases write no copy. The next backup adds it.
+            (Ok(file), Err(BackupError::Missing { .. })) => return Ok(file.index),
+            (Ok(file), other) => (file, copy, other),
+            (other, Ok(file)) => (file, name, other),
+            (Err(error), Err(of_copy)) => {
+                return Err(if of_copy.is_damage() { error } else { of_copy });
+            }
+        };
+        self.note(&name, None, other)?;
+        Ok(file.index)
     }
 
     fn log_files(&self, group: u32, log: &GroupLog) -> Result<(), BackupError> {

@@ -339,6 +339,7 @@ impl WriterState {
         // Read the marks first, because a pack's mark is removed last.
         let marked = removal::marked_packs(&self.repository)?;
         self.repository.refresh(&self.known)?;
+        self.repository.repair_indexes()?;
         let newest = self.snapshots()?.0.pop();
         // A damaged pack list must not block the backup; verification reports it.
         let uses = newest.and_then(|newest| self.repository.pack_uses(&newest).ok());

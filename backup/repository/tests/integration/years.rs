@@ -116,7 +116,15 @@ fn count_files(folder: &Path) -> usize {
 #[ignore = "needs --system"]
 fn ten_years_of_backups_leave_no_more_files_than_two() {
     const STEP_DAYS: i64 = 20;
-    const FOLDERS: [&str; 6] = ["packs", "indexes", "uses", "snapshots", "logs", "removed"];
+    const FOLDERS: [&str; 7] = [
+        "packs",
+        "indexes",
+        "index-copies",
+        "uses",
+        "snapshots",
+        "logs",
+        "removed",
+    ];
     let site = Site::new();
     site.create();
     // The most files that each folder had in the first two years, and in the others.
