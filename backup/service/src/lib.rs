@@ -10,6 +10,7 @@
 
 mod access;
 mod archive;
+mod archive_timer;
 mod body_filter;
 mod error;
 mod generation;

@@ -30,6 +30,7 @@ use self::maintenance::MaintenanceState;
 use crate::{
     access::BackupWorkers,
     archive::ArchiveState,
+    archive_timer::ArchiveTimer,
     error::{ServiceError, SettingsError, TaskError},
     job::BackupJob,
     log_comparison::compare_on_leader,
@@ -46,8 +47,8 @@ use crate::{
 /// Scheduler tick.
 const TICK: Duration = Duration::from_secs(2);
 
-/// Interval between archiving rounds. Including the round itself, the archive lags by less than a
-/// minute.
+/// Maximum interval between archiving rounds. Including the round itself, the archive lags by less
+/// than a minute.
 pub(crate) const ARCHIVE_EVERY: Duration = Duration::from_secs(15);
 
 /// Interval at which nodes other than the coordinator read the shared records, for their metrics.
@@ -187,13 +188,14 @@ impl BackupService {
     }
 
     async fn follow_schedule(&self) -> Infallible {
-        let mut archived_at: Option<Instant> = None;
+        let mut timer = ArchiveTimer::new(|| self.replicas.node.log_written_percent());
         let mut records_at: Option<Instant> = None;
         loop {
             *self.archiving_since.lock() = None;
-            tokio::time::sleep(TICK).await;
+            timer.sleep(TICK).await;
             let config = self.config.read().clone();
             if config.to.is_none() {
+                timer.reset();
                 continue;
             }
             let is_coordinator = self.leads_meta_group();
@@ -213,7 +215,7 @@ impl BackupService {
                 *self.archive.lock() = None;
                 *self.failure.lock() = None;
                 self.maintenance.lock().forget();
-                archived_at = None;
+                timer.reset();
                 continue;
             }
             *self.archiving_since.lock() = Some(Instant::now());
@@ -224,8 +226,7 @@ impl BackupService {
                     continue;
                 }
             };
-            if archived_at.is_none_or(|at| at.elapsed() >= ARCHIVE_EVERY) {
-                archived_at = Some(Instant::now());
+            if timer.try_begin() {
                 self.archive_logs(&job).await;
             }
             self.begin_maintenance(&config, &job);

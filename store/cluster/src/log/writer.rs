@@ -120,6 +120,7 @@ pub(crate) struct SharedLog {
     lock: Mutex<Option<DirLock>>,
     fsync_timer: ProgressTimer,
     appends: AtomicU64,
+    written_bytes: AtomicU64,
     is_abandoned: Arc<AtomicBool>,
 }
 
@@ -162,6 +163,7 @@ impl SharedLog {
             lock: Mutex::new(Some(lock)),
             fsync_timer,
             appends: AtomicU64::new(0),
+            written_bytes: AtomicU64::new(0),
             is_abandoned,
         })
     }
@@ -175,6 +177,11 @@ impl SharedLog {
     /// Total number of appends by all groups. It increases while the node is storing mail.
     pub(crate) fn appends(&self) -> u64 {
         self.appends.load(Ordering::Relaxed)
+    }
+
+    /// Total size of the writes since the log was opened.
+    pub(crate) fn written_bytes(&self) -> u64 {
+        self.written_bytes.load(Ordering::Relaxed)
     }
 
     /// Timer of the synced writes. It excludes waiting for disk space.
@@ -215,6 +222,8 @@ impl SharedLog {
             done,
             _slot: slot,
         };
+        self.written_bytes
+            .fetch_add(job.len_bytes() as u64, Ordering::Relaxed);
         let refused = match jobs {
             Some(jobs) => jobs.send(job),
             None => Some(job),

@@ -9,8 +9,12 @@ use std::{collections::HashMap, time::Duration};
 use mailrook_types::ShardId;
 use tokio::time::Instant;
 
-/// Time within which a healthy archiver makes progress. It runs every 15 seconds.
+/// Time within which a healthy archiver makes progress. It runs at least every 15 seconds.
 const PATIENCE: Duration = Duration::from_secs(45);
+
+/// Growth of the log, in percent of its limit, after which archived groups are flushed. A log is
+/// compacted only to the last flush, so that flush must come early enough for the archiver to pass it.
+const FLUSH_EVERY_PERCENT: u64 = 25;
 
 /// Raft groups whose log compaction is waiting for the backup's log archiver.
 #[derive(Debug, Default)]
@@ -18,9 +22,20 @@ pub(super) struct ArchiveWaits {
     /// For each group, the last archived entry and the time at which compaction began waiting for
     /// the archiver to pass it.
     waiting: HashMap<ShardId, (u64, Instant)>,
+    /// Growth of the log at the last early flush.
+    flushed_at_percent: u64,
 }
 
 impl ArchiveWaits {
+    /// True once each time that the log has grown by [`FLUSH_EVERY_PERCENT`].
+    pub(super) fn take_due_flush(&mut self, written_percent: u64) -> bool {
+        let is_due = written_percent >= self.flushed_at_percent + FLUSH_EVERY_PERCENT;
+        if is_due {
+            self.flushed_at_percent = written_percent;
+        }
+        is_due
+    }
+
     /// True if the group should retain flushed entries that have not been archived yet: always
     /// while the log is less than half full, and up to a full log as long as the archiver makes
     /// progress.

@@ -13,7 +13,7 @@ use mailrook_kv::ReadView;
 use mailrook_types::ShardId;
 use openraft::EntryPayload;
 
-use super::Node;
+use super::{Node, NodeInner};
 use crate::{
     GroupError,
     group::raft::{Entry, RaftGroup},
@@ -156,10 +156,21 @@ impl Node {
         }
     }
 
+    /// Size of all writes to the Raft log since startup, in percent of the log's size limit.
+    pub fn log_written_percent(&self) -> u64 {
+        self.inner.log_written_percent()
+    }
+
     fn exported_replica(&self, shard: ShardId) -> Result<Arc<RaftGroup>, GroupError> {
         let group = self.inner.group(shard).filter(|group| group.is_serving());
         group.ok_or_else(|| GroupError::Stopped {
             cause: "this node has no running replica of the group".into(),
         })
+    }
+}
+
+impl NodeInner {
+    pub(super) fn log_written_percent(&self) -> u64 {
+        self.log.written_bytes() / (self.log_bytes_max / 100).max(1)
     }
 }

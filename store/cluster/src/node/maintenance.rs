@@ -215,6 +215,7 @@ impl Maintenance<'_> {
             voting.retain(|group| group.is_running());
             save_log_positions(self.inner, &voting);
             advance_idle_generation(self.inner);
+            self.flush_for_archive();
             self.purge_log();
             for group in self.serving().filter(|group| group.has_needless_transfer()) {
                 // Deleting a large store would delay the flushes.
@@ -283,6 +284,33 @@ impl Maintenance<'_> {
         }
     }
 
+    fn flush_for_archive(&mut self) {
+        if !self
+            .archive_waits
+            .take_due_flush(self.inner.log_written_percent())
+        {
+            return;
+        }
+        let archived = self
+            .serving()
+            .filter(|group| group.has_archiver() && group.state().unflushed_since().is_some())
+            .filter(|group| !self.delayed_flushes.contains_key(&group.shard()));
+        for group in archived.collect::<Vec<_>>() {
+            if !self.awaits_compaction(&group) {
+                self.flush(&group);
+            }
+        }
+    }
+
+    /// True if an archived log is due for compaction up to its last flush. Another flush would move
+    /// that point beyond the archiver again, and under steady load it would never catch up.
+    fn awaits_compaction(&self, group: &RaftGroup) -> bool {
+        let bytes_max = self.inner.log_bytes_max;
+        group.has_archiver()
+            && group.log().purged_index() < group.state().flushed().index()
+            && (bytes_max / 2..bytes_max).contains(&self.log_bytes())
+    }
+
     fn purge_log(&mut self) {
         let lagging = match self.inner.log.store().and_then(|log| log.purge_files()) {
             Ok(lagging) => lagging,
@@ -297,7 +325,7 @@ impl Maintenance<'_> {
         let lagging: Vec<_> = self
             .serving()
             .filter(|group| lagging.contains(&log_group_id(group.shard())))
-            .filter(|group| !self.is_log_pinned(group))
+            .filter(|group| !self.is_log_pinned(group) && !self.awaits_compaction(group))
             .filter(|group| !self.delayed_flushes.contains_key(&group.shard()))
             .collect();
         for group in lagging {

@@ -166,3 +166,18 @@ async fn blank_entry_is_not_dated_after_the_next_command() {
     assert!(times.is_sorted(), "{times:?}");
     node.shutdown().await;
 }
+
+#[tokio::test]
+async fn archived_log_is_flushed_and_compacted_long_before_it_is_full() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    node.keep_log_after(ONE, Some(0));
+    propose(&node, 0..11, 100_000).await;
+    propose(&node, 11..22, 100_000).await;
+    assert!((25..50).contains(&node.log_written_percent()));
+    let last = read_log(&node, 0, usize::MAX).pop().unwrap().index;
+    node.keep_log_after(ONE, Some(last));
+    let purged = tokio::time::timeout(Duration::from_secs(30), wait_purged(&node, 1)).await;
+    node.shutdown().await;
+    purged.unwrap();
+}
