@@ -10,6 +10,7 @@
 //! - [`ldap`]: slapd and Samba as sources of accounts.
 //! - [`old_server`]: Dovecot, Cyrus and Courier as servers to migrate from.
 //! - [`outside`]: other mail systems and the DNS, beside a cluster's nodes.
+//! - [`overload`]: heavy loads, and quiet users beside them.
 //! - [`peer`]: Postfix and Dovecot, as the servers to compare with.
 //!
 //! *Architecture Invariant:* this crate shares no code with the crates under test. It knows
@@ -25,6 +26,7 @@ pub mod ldap;
 pub mod ledger;
 pub mod old_server;
 pub mod outside;
+pub mod overload;
 pub mod peer;
 pub mod script;
 pub mod worker;

@@ -1,13 +1,17 @@
 //! Processes, ports and `/proc`: tools to start, watch and remove a server.
 
 mod binary;
+mod cgroup;
 mod node;
 mod proc;
 mod shared;
 
 pub use binary::mailrook_bin;
+pub use cgroup::MemoryCgroups;
 pub use node::{Account, DevInfo, Guard, Node, NodeInfo, NodeOptions, Ports};
-pub use proc::{ProcessTree, Usage, cpu_ns, cpu_of_self_ms, pss_kib, raise_file_limit};
+pub use proc::{
+    ProcessTree, ResidentMemory, Usage, cpu_ns, cpu_of_self_ms, pss_kib, raise_file_limit,
+};
 pub use shared::{Fixture, Shared, mail};
 
 use std::io::{self, Read, Write};

@@ -17,7 +17,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{HeldPorts, ProcessTree, http_get, mailrook_bin, wait_until};
+use super::{HeldPorts, MemoryCgroups, ProcessTree, http_get, mailrook_bin, wait_until};
 
 /// Timeout of the start: keys and password hashes of 100 accounts on a busy machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -141,6 +141,8 @@ pub struct Node {
     log: PathBuf,
     /// Nodes that were started again on their own, by index.
     restarted: HashMap<usize, Child>,
+    /// Memory limits of these nodes.
+    cgroups: Option<MemoryCgroups>,
     _own_data: Option<TempDir>,
     /// Reserves its ports, also during a restart.
     _ports: Option<HeldPorts>,
@@ -228,6 +230,7 @@ impl Node {
             data,
             log,
             restarted: HashMap::new(),
+            cgroups: None,
             _own_data: own_data,
             _ports: ports,
         })
@@ -348,6 +351,12 @@ impl Node {
         self.restart_with("")
     }
 
+    /// Stops all nodes, and starts each in one of the cgroups.
+    pub fn restart_in(&mut self, cgroups: MemoryCgroups) -> io::Result<()> {
+        self.cgroups = Some(cgroups);
+        self.restart_with("")
+    }
+
     /// Moves ManageSieve and the console of a stopped node to reserved ports. `mailrook dev` gives
     /// them ephemeral ports, which another test can get while the node is down.
     fn move_to_held_ports(&mut self, index: usize) -> io::Result<()> {
@@ -403,6 +412,9 @@ impl Node {
 
     fn serve(&mut self, index: usize, environment: &[(usize, &str, &str)]) -> io::Result<()> {
         let mut command = self.program(index)?;
+        if let Some(cgroups) = &self.cgroups {
+            command = cgroups.wrap(index, &command);
+        }
         for (_, name, value) in environment.iter().filter(|(node, ..)| *node == index) {
             command.env(name, value);
         }

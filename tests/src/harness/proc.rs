@@ -88,6 +88,26 @@ impl ProcessTree {
     }
 }
 
+/// Resident memory of one process, which is cheap enough to sample often.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ResidentMemory {
+    /// Memory that no file backs, and that the kernel cannot reclaim without swap.
+    pub anonymous_kib: u64,
+    /// Largest resident set since the start, the program's own pages included.
+    pub peak_kib: u64,
+}
+
+impl ResidentMemory {
+    /// Reads `/proc/PID/status`; `None` if the process has ended.
+    pub fn of(pid: u32) -> Option<Self> {
+        let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+        Some(Self {
+            anonymous_kib: field_kib(&status, "RssAnon:")?,
+            peak_kib: field_kib(&status, "VmHWM:")?,
+        })
+    }
+}
+
 /// Fields of `/proc/PID/stat` after the command's name, which may hold spaces.
 fn stat_fields(pid: u32) -> Option<Vec<String>> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
@@ -108,6 +128,10 @@ pub fn pss_kib(pid: u32) -> Option<u64> {
 /// Line of `/proc/PID/smaps_rollup`, in KiB.
 fn memory_kib(pid: u32, kind: &str) -> Option<u64> {
     let text = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?;
+    field_kib(&text, kind)
+}
+
+fn field_kib(text: &str, kind: &str) -> Option<u64> {
     text.lines().find_map(|l| {
         l.strip_prefix(kind)?
             .trim()

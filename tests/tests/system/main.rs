@@ -15,6 +15,7 @@ mod ldap;
 mod migration;
 mod moves;
 mod outgoing;
+mod overload;
 mod reachable;
 mod relaying;
 mod runner;

@@ -1,0 +1,162 @@
+//! Memory limits for nodes, with cgroup v1 or v2.
+//!
+//! Every cgroup is a child of this process's own, so the limits on this process still apply.
+
+use std::fs;
+use std::io;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{self, Child, Command, Stdio};
+
+/// Removes the cgroups in its arguments at the end of its input, once their processes have ended.
+const REMOVE: &str = r#"cat >/dev/null
+for group; do
+    for _ in $(seq 300); do rmdir "$group"; [ -d "$group" ] || break; sleep 0.1; done
+done"#;
+
+/// Cgroups with the same memory limit and no swap. They are removed when this value is dropped, or
+/// this process ends.
+pub struct MemoryCgroups {
+    parent: PathBuf,
+    groups: Vec<PathBuf>,
+    /// Child that holds this process meanwhile: in v2, a cgroup with processes cannot limit its
+    /// children.
+    own_leaf: Option<PathBuf>,
+    remover: Option<Child>,
+}
+
+impl MemoryCgroups {
+    /// Creates `count` cgroups. The error says what this needs.
+    pub fn new(count: usize, limit_bytes: u64) -> io::Result<Self> {
+        Self::create(count, limit_bytes).map_err(|error| {
+            io::Error::other(format!(
+                "cannot create a memory cgroup: {error}; run as root with a writable /sys/fs/cgroup, \
+                 and with cgroup v2 alone in a cgroup, as under `systemd-run --scope -p Delegate=yes`"
+            ))
+        })
+    }
+
+    /// Wraps the program and arguments of `command`, so that it starts in the cgroup with this index.
+    pub(super) fn wrap(&self, index: usize, command: &Command) -> Command {
+        let mut shell = Command::new("/bin/sh");
+        shell
+            .args(["-c", r#"echo $$ >"$0" && exec "$@""#])
+            .arg(self.groups[index].join("cgroup.procs"))
+            .arg(command.get_program())
+            .args(command.get_args());
+        shell
+    }
+
+    fn create(count: usize, limit_bytes: u64) -> io::Result<Self> {
+        let memberships = fs::read_to_string("/proc/self/cgroup")?;
+        let parent = own_cgroup(&memberships, &fs::read_to_string("/proc/self/mountinfo")?)
+            .ok_or_else(|| io::Error::other("no memory controller is mounted"))?;
+        let name = format!("mailrook-test-{:08x}", rand::random::<u32>());
+        let mut cgroups = Self {
+            groups: (0..count)
+                .map(|n| parent.join(format!("{name}-{n}")))
+                .collect(),
+            parent,
+            own_leaf: None,
+            remover: None,
+        };
+        let limit = limit_bytes.to_string();
+        let controllers = cgroups.parent.join("cgroup.subtree_control");
+        let (memory_file, swap_file, swap_limit) = if controllers.exists() {
+            if !fs::read_to_string(&controllers)?.contains("memory") {
+                let leaf = cgroups.own_leaf.insert(cgroups.parent.join(name));
+                fs::create_dir(leaf.as_path())?;
+                enter(leaf)?;
+                fs::write(controllers, "+memory")?;
+            }
+            ("memory.max", "memory.swap.max", "0")
+        } else {
+            (
+                "memory.limit_in_bytes",
+                "memory.memsw.limit_in_bytes",
+                limit.as_str(),
+            )
+        };
+        // Its own process group: an interrupt from the keyboard must not end it.
+        let remover = Command::new("/bin/sh")
+            .args(["-c", REMOVE, "remover"])
+            .args(&cgroups.groups)
+            .process_group(0)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()?;
+        cgroups.remover = Some(remover);
+        for group in &cgroups.groups {
+            fs::create_dir(group)?;
+            fs::write(group.join(memory_file), &limit)?;
+            // A kernel without swap accounting lacks the file.
+            if group.join(swap_file).exists() {
+                fs::write(group.join(swap_file), swap_limit)?;
+            }
+        }
+        Ok(cgroups)
+    }
+}
+
+impl Drop for MemoryCgroups {
+    fn drop(&mut self) {
+        if let Some(remover) = &mut self.remover {
+            // This closes its input first.
+            let _ = remover.wait();
+        }
+        if let Some(leaf) = &self.own_leaf {
+            let _ = fs::write(self.parent.join("cgroup.subtree_control"), "-memory");
+            let _ = enter(&self.parent);
+            let _ = fs::remove_dir(leaf);
+        }
+    }
+}
+
+fn enter(cgroup: &Path) -> io::Result<()> {
+    fs::write(cgroup.join("cgroup.procs"), process::id().to_string())
+}
+
+/// Directory of a process's memory cgroup, from its `cgroup` and `mountinfo` files (proc(5)).
+fn own_cgroup(memberships: &str, mounts: &str) -> Option<PathBuf> {
+    let has_memory = |list: &str| list.split([',', ' ']).any(|word| word == "memory");
+    let v1 = memberships.lines().find_map(|line| {
+        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+        has_memory(controllers).then_some(path)
+    });
+    let path = v1.or_else(|| {
+        memberships
+            .lines()
+            .find_map(|line| line.strip_prefix("0::"))
+    })?;
+    mounts.lines().find_map(|line| {
+        let (mount, filesystem) = line.split_once(" - ")?;
+        let is_wanted = match v1 {
+            Some(_) => filesystem.starts_with("cgroup ") && has_memory(filesystem),
+            None => filesystem.starts_with("cgroup2 "),
+        };
+        let mut fields = mount.split(' ').skip(3);
+        let (root, mount_point) = (fields.next()?, fields.next()?);
+        let relative = Path::new(path).strip_prefix(root).ok()?;
+        is_wanted.then(|| Path::new(mount_point).join(relative))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn own_cgroup_is_found_in_the_hierarchy_with_the_memory_controller() {
+        let mounts = "37 36 0:33 / /cg/cpu rw - cgroup cgroup rw,cpu\n\
+                      38 36 0:42 / /cg/unified rw shared:9 - cgroup2 cgroup2 rw\n\
+                      40 36 0:36 /pod /cg/memory rw - cgroup cgroup rw,memory\n";
+        for (memberships, expected) in [
+            ("5:cpu:/\n4:memory:/pod/a\n0::/\n", Some("/cg/memory/a")),
+            ("0::/a.scope\n", Some("/cg/unified/a.scope")),
+            ("4:memory:/elsewhere\n0::/\n", None),
+        ] {
+            assert_eq!(own_cgroup(memberships, mounts), expected.map(PathBuf::from));
+        }
+    }
+}

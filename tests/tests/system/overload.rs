@@ -1,0 +1,82 @@
+//! Heavy loads fail no other user's commands, and end on a small node. The benchmark measures the
+//! waits.
+
+#![allow(clippy::unwrap_used, reason = "a test")]
+
+use std::time::Duration;
+
+use mailrook_tests::harness::{MemoryCgroups, Node, NodeOptions, ResidentMemory};
+use mailrook_tests::overload::{
+    Bulk, BulkCommand, Load, Mismatches, Site, Tally, Uploads, Users, quiet_user, watch,
+};
+
+/// Timeout of a load on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(240);
+/// Pause between a quiet user's commands.
+const PAUSE: Duration = Duration::from_millis(200);
+
+fn start_cluster(accounts: u32) -> Node {
+    let options = NodeOptions {
+        nodes: 3,
+        accounts,
+        ..NodeOptions::default()
+    };
+    Node::start_with(options).unwrap()
+}
+
+/// Sends one message per SMTP, IMAP and JMAP client at once, and reads all of them back.
+fn assert_uploads_arrive(node: &Node, clients: [usize; 3], size_bytes: usize, timeout: Duration) {
+    let site = Site::of(node, timeout);
+    let mut uploads = Uploads::new(&node.info().accounts, clients, size_bytes);
+    let answers = uploads.run(&site).unwrap();
+    assert_eq!(answers.ok, clients.iter().sum::<usize>(), "{answers:?}");
+    assert_eq!(uploads.verify(&site).unwrap(), Mismatches::default());
+    for info in &node.info().nodes {
+        assert!(
+            ResidentMemory::of(info.pid).is_some(),
+            "node {} died",
+            info.id
+        );
+    }
+}
+
+#[test]
+fn concurrent_copies_match_their_answers_and_fail_no_quiet_user() {
+    // One account more than there are shards.
+    let cluster = start_cluster(9);
+    let site = Site::of(&cluster, TIMEOUT);
+    let listed = cluster.json_at(0, &["account", "list"]).unwrap();
+    let users = Users::by_shard(&cluster.info().accounts, &listed).unwrap();
+    let mut copies = Bulk::new(BulkCommand::Copy, &users.busy[..1], 10, 4_000);
+    copies.prepare(&site).unwrap();
+    let checks = users
+        .quiet
+        .iter()
+        .flat_map(|user| quiet_user(&site, user).unwrap());
+
+    let (answers, quiet) = watch(checks, PAUSE, || copies.run(&site).unwrap());
+
+    assert_eq!(quiet.iter().sum::<Tally>().failed(), 0, "{quiet:#?}");
+    assert!(answers.ok > 0 && answers.unanswered == 0, "{answers:?}");
+    assert_eq!(copies.verify(&site).unwrap(), Mismatches::default());
+}
+
+#[test]
+#[ignore = "needs --system"]
+fn concurrent_large_messages_of_all_protocols_arrive_on_a_small_node() {
+    let mut node = Node::start(2).unwrap();
+    // The budget of a machine with 512 MiB. The SMTP senders exceed their cap, so some must wait.
+    node.restart_with("[memory]\nbudget = \"320MiB\"\n[smtp]\nmemory_max = \"64MB\"\n")
+        .unwrap();
+    assert_uploads_arrive(&node, [8, 2, 2], 10_000_000, TIMEOUT);
+}
+
+#[test]
+#[ignore = "needs --long"]
+fn forty_senders_of_25_mb_kill_no_node_in_a_cgroup_of_512_mib() {
+    let cgroups = MemoryCgroups::new(3, 512 << 20);
+    let cgroups = cgroups.unwrap_or_else(|error| panic!("[skip: needs a memory cgroup] {error}"));
+    let mut cluster = start_cluster(8);
+    cluster.restart_in(cgroups).unwrap();
+    assert_uploads_arrive(&cluster, [40, 4, 4], 25_000_000, 5 * TIMEOUT);
+}
