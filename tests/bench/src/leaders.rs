@@ -6,13 +6,26 @@ use std::time::Duration;
 use mailrook_tests::cluster::View;
 use mailrook_tests::harness::{Node, wait_until};
 
-const BALANCE_TIMEOUT: Duration = Duration::from_secs(90);
+pub(crate) const BALANCE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Role of a client's node in the shard of its account.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Role {
     Leader,
     Follower,
+}
+
+/// True if every group has a replica on each of the `nodes`, and none of them leads more than its
+/// share.
+pub(crate) fn is_balanced(view: &View, nodes: usize) -> bool {
+    let led_by = |name: &String| {
+        let groups = view.groups.iter();
+        groups
+            .filter(|group| group.leader.as_ref() == Some(name))
+            .count()
+    };
+    let share = view.groups.len().div_ceil(nodes);
+    view.missing(nodes).is_none() && view.nodes.iter().all(|node| led_by(&node.name) <= share)
 }
 
 /// IMAP port of a node in this role, by account index. It first waits until leaderships are
@@ -28,14 +41,7 @@ pub(crate) fn imap_ports(cluster: &Node, role: Role) -> io::Result<Vec<u16>> {
         view = status
             .and_then(|status| View::of(&status))
             .unwrap_or_default();
-        let led_by = |name| {
-            view.groups
-                .iter()
-                .filter(|group| group.leader.as_ref() == Some(name))
-                .count()
-        };
-        let share = view.groups.len().div_ceil(nodes.len());
-        view.missing(nodes.len()).is_none() && names.iter().all(|name| led_by(name) <= share)
+        is_balanced(&view, nodes.len())
     })?;
     let listed = cluster.json_at(0, &["account", "list"])?;
     let port = |user: &str| {

@@ -12,7 +12,7 @@
 //! grow, `backup` what backups and restores cost, `migration` moving in from Dovecot, `jmap`
 //! JMAP beside Cyrus, and `ldap` syncs and logins with slapd. `instructions` counts the server's
 //! instructions per operation, which do not depend on the machine's load. `calibration` compares
-//! the generated mail with real mail.
+//! the generated mail with real mail. `overload` measures quiet users beside heavy loads.
 //!
 //! *Architecture Invariant:* no crate depends on this one, and it shares no code with the crates that
 //! it measures. Tools that tests also need belong in `mailrook-tests`.
@@ -36,6 +36,7 @@ mod mail_sets;
 mod migration;
 mod moves;
 mod outgoing;
+mod overload;
 mod proxy;
 mod sample;
 mod scrub;
@@ -68,6 +69,7 @@ pub use latency::measure_latency;
 pub use ldap::measure_ldap;
 pub use moves::{Moves, measure_moves, moves_table};
 pub use outgoing::{PARTS, measure_outgoing};
+pub use overload::{OverloadOptions, measure_overload};
 pub use proxy::{
     IdleConnections, Ways, idle_connections_table, measure_idle_connections, measure_ways,
     ways_table,

@@ -12,14 +12,14 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use benchmark::{
-    BACKUP_PARTS, BackupOptions, Event, FrontEndLoss, JmapOptions, Kind, Options, PARTS,
-    SIZE_PARTS, SIZES, SizeOptions, check_corpus, cluster_table, come_back_table, fail_over_table,
-    growth_table, idle_connections_table, json, list_loads, loads, markdown, measure_backups,
-    measure_bursts, measure_catch_up, measure_come_back, measure_fail_over,
+    BACKUP_PARTS, BackupOptions, Event, FrontEndLoss, JmapOptions, Kind, Options, OverloadOptions,
+    PARTS, SIZE_PARTS, SIZES, SizeOptions, check_corpus, cluster_table, come_back_table,
+    fail_over_table, growth_table, idle_connections_table, json, list_loads, loads, markdown,
+    measure_backups, measure_bursts, measure_catch_up, measure_come_back, measure_fail_over,
     measure_garbage_collection, measure_growth, measure_idle, measure_idle_connections,
     measure_instructions, measure_jmap, measure_latency, measure_ldap, measure_moves,
-    measure_outgoing, measure_scrub, measure_size, measure_start_up, measure_survival,
-    measure_trace, measure_ways, moves_table, run, survival_table, ways_table,
+    measure_outgoing, measure_overload, measure_scrub, measure_size, measure_start_up,
+    measure_survival, measure_trace, measure_ways, moves_table, run, survival_table, ways_table,
 };
 use mailrook_tests::harness::raise_file_limit;
 
@@ -38,6 +38,8 @@ Usage: mailrook-bench [--only NAME… | --all] [--quick] [--peer-only | --mailro
        mailrook-bench survive [TIMES]
        mailrook-bench proxy [ROUNDS] [ways|idle]…
        mailrook-bench outgoing [ROUNDS] [relay|take-over|inbound]…
+       mailrook-bench overload [LOAD]… [--count N] [--scale PERCENT] [--timeout SECONDS] [--rounds N]
+                      [--peer-only | --mailrook-only] [--nodes N] [--limit MIB]
        mailrook-bench growth [--windows N] [NODES]…
        mailrook-bench latency [MESSAGES [ROUNDS]]
        mailrook-bench ldap [ROUNDS [USERS]]
@@ -71,6 +73,9 @@ leads the account against another one (`ways`, 3 rounds), and the memory of 20,0
 bursts during which a leader is killed, what idle nodes cost, and how fast they are beside the peer. Root is needed for their
 network namespaces. `outgoing` measures submitted mail until a remote has it beside Postfix (`relay`), a dead front end's queue until another one
 sends it (`take-over`), and mail in with all checks beside rspamd (`inbound`), 3 rounds each. `moves` moves a mailbox of 10,000 messages beside `doveadm backup`.
+`overload` measures two quiet users on three nodes and on the peer, beside the loads `none`, `copy-users`, `copy-sessions`, `store`, `move`,
+`stalled-appends`, `drafts`, `logins` and `large-mail` (1 round). Its load `memory` sends large messages to --nodes (3) in cgroups of --limit
+(512). --count sets a load's clients or drafts, and --scale the work of each (100). Clients give up after --timeout (120).
 `corpus` checks that the generated mail compresses, repeats and indexes like real mail.
 `growth` measures what a node costs in clusters of 3, 5, 7 and 12 nodes, or of these sizes, with the same small load on each node:
 medians of N windows of ten seconds (3).
@@ -293,6 +298,17 @@ fn outgoing(arguments: &[String]) -> io::Result<()> {
     Ok(())
 }
 
+fn overload(arguments: &[String]) -> io::Result<()> {
+    let options = OverloadOptions::parse(arguments)?;
+    raise_file_limit()?;
+    measure_overload(
+        &options,
+        folder()?.path(),
+        &mut io::stdout(),
+        &mut io::stderr(),
+    )
+}
+
 fn trace(arguments: &[String]) -> io::Result<()> {
     let [rounds, events] = positive_numbers(arguments, [9, 1_000_000])?;
     let tables = measure_trace(rounds as usize, events as usize, &mut io::stderr())?;
@@ -473,6 +489,7 @@ fn bench() -> io::Result<()> {
         Some(("survive", rest)) => return survive(rest),
         Some(("proxy", rest)) => return proxy(rest),
         Some(("outgoing", rest)) => return outgoing(rest),
+        Some(("overload", rest)) => return overload(rest),
         Some(("growth", rest)) => return growth(rest),
         Some(("latency", rest)) => return latency(rest),
         Some(("ldap", rest)) => return ldap(rest),
