@@ -72,7 +72,7 @@ pub struct BackupRun {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum BackupOutcome {
-    /// The snapshot is complete.
+    /// The snapshot is stored.
     Done(BackupSnapshot),
     /// The job failed and left no usable snapshot; the next job resumes from its data.
     Failed(String),
@@ -89,6 +89,9 @@ pub struct BackupSnapshot {
     pub bytes: u64,
     /// Size of the data that this snapshot added to the repository.
     pub new_bytes: u64,
+    /// Description of the damaged mail that the snapshot omits; absent if it is complete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub omission: Option<String>,
 }
 
 /// Result of pruning old snapshots, or of a dry run.

@@ -142,7 +142,12 @@ fn create(arguments: CreateArguments, context: &Context) -> Result<(), CliError>
     match &run.outcome {
         Some(BackupOutcome::Done(snapshot)) => {
             context.output.print(&run, || done(&run, snapshot));
-            Ok(())
+            match &snapshot.omission {
+                None => Ok(()),
+                Some(omission) => Err(CliError::Refused(format!(
+                    "the backup is stored, but {omission}"
+                ))),
+            }
         }
         Some(BackupOutcome::Failed(cause)) => Err(CliError::Refused(format!(
             "the backup failed: {cause}\nThe next backup will reuse the data already stored."

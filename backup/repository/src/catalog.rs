@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use mailrook_pacing::BytePacer;
 
 use crate::{
-    BackupError, BackupTarget, GroupPosition, SnapshotSummary, Verified, VerifyDepth,
-    rate::new_pacer, repository::Repository, storage, timeline::Timelines, verification_mark,
-    verify::verify,
+    BackupError, BackupTarget, GroupPosition, SnapshotId, SnapshotSummary, Verified, VerifyDepth,
+    omissions::omission_text, rate::new_pacer, repository::Repository, storage,
+    timeline::Timelines, verification_mark, verify::verify,
 };
 
 /// Lists backups and verifies their integrity.
@@ -60,6 +60,15 @@ impl BackupCatalog {
     /// history in this repository.
     pub fn check_not_diverged(&self) -> Result<(), BackupError> {
         self.repository.check_not_diverged()
+    }
+
+    /// Describes the problem if a snapshot omits data that the servers could not read.
+    pub fn omission(&self, id: &SnapshotId) -> Result<Option<String>, BackupError> {
+        Ok(self
+            .repository
+            .incomplete_snapshots()?
+            .get(id)
+            .map(omission_text))
     }
 
     /// Records a successful verification in the repository, so that the server that writes the

@@ -97,6 +97,8 @@ impl Pruning<'_> {
             .iter()
             .cloned()
             .partition(|snapshot| kept.snapshots.contains(&snapshot.id));
+        let last_copies = repository.snapshots_before_omissions(&snapshots, &kept_snapshots)?;
+        kept_snapshots.extend(expired.extract_if(.., |one| last_copies.contains(&one.id)));
         let mut needed = self.needed_packs(&kept_snapshots)?;
         // The first snapshot after a pack was damaged holds the replacement objects that older
         // snapshots depend on.
@@ -134,6 +136,7 @@ impl Pruning<'_> {
         self.prune_packs(&marks, &needed)?;
         if !self.is_dry {
             repository.prune_tombstones(marks.now_ms)?;
+            repository.prune_omissions(marks.now_ms)?;
         }
         Ok(self.pruned)
     }

@@ -18,6 +18,7 @@ use crate::{
     damage::{DamageMark, DamageMarks},
     format::{FORMAT_COPY_FILE, FORMAT_FILE, Format},
     inventory::LATEST_FILE,
+    omissions::omission_text,
     pack::{PackId, PackIndex},
     parallel,
     rate::new_pacer,
@@ -112,6 +113,7 @@ pub(crate) fn verify(
     let log_begin_ms = check.list_snapshots()?;
     let logs = check.list_logs(log_begin_ms, &marks)?;
     let needed = check.needed_packs()?;
+    check.older_omissions()?;
     let unchecked = check.packs(&needed, progress)?;
     if depth == VerifyDepth::Contents {
         for (group, log) in &logs {
@@ -249,6 +251,18 @@ impl Verification<'_> {
         }
         self.snapshots = snapshots;
         Ok(begin_ms)
+    }
+
+    /// Notes the incomplete snapshots before the newest, for which callers ask
+    /// [`BackupCatalog::omission`](crate::BackupCatalog::omission): no backup can repair that.
+    fn older_omissions(&mut self) -> Result<(), BackupError> {
+        let incomplete = self.repository.incomplete_snapshots()?;
+        let older = self.snapshots.iter().rev().skip(1).map(|one| &one.id);
+        let losses = older
+            .filter(|id| incomplete.contains(*id))
+            .map(omission_text);
+        self.verified.losses.extend(losses);
+        Ok(())
     }
 
     /// Lists the archived Raft logs, and finds gaps in them.

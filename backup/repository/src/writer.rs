@@ -19,6 +19,7 @@ use crate::{
     index_cache::IndexCache,
     known::KnownObjects,
     latest::LatestSnapshot,
+    omissions::OmittedValue,
     pack::PackBuffers,
     rate::new_pacer,
     removal,
@@ -264,6 +265,16 @@ impl BackupWriter {
         groups: Vec<GroupManifest>,
         facts: SnapshotFacts,
     ) -> Result<SnapshotId, BackupError> {
+        self.commit_omitting(groups, facts, &[])
+    }
+
+    /// Commits a snapshot whose records refer to large values that could not be read.
+    pub fn commit_omitting(
+        &self,
+        groups: Vec<GroupManifest>,
+        facts: SnapshotFacts,
+        omitted: &[OmittedValue],
+    ) -> Result<SnapshotId, BackupError> {
         let shared = &self.shared;
         let uses = PackUses::merge(facts.time_ms, &groups);
         removal::check_lasting(&shared.repository, &uses)?;
@@ -286,6 +297,7 @@ impl BackupWriter {
             private: age::encrypt(&shared.recipients, &facts.private),
         };
         let (id, file) = snapshot.to_file();
+        shared.write_omissions(&id, omitted)?;
         shared.write_signed(&id.file(), file)?;
         // Check again: this process may have been suspended for days since the first check.
         let stored = removal::usable_packs(&shared.repository)?;

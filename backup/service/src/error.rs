@@ -68,6 +68,8 @@ pub enum TaskError {
     Replica(#[from] GroupError),
     #[error("the replica's state was not available for reading")]
     StateUnavailable,
+    #[error("the replica has damaged message bodies")]
+    BodiesDamaged,
     #[error("the local replica is lagging")]
     ReplicaLagging,
     #[error(

@@ -1,9 +1,11 @@
 //! Reads one group's state, and writes it into the repository.
+//!
+//! A damaged body is omitted and reported. A damaged record fails the read.
 
 use std::ops::ControlFlow;
 
-use mailrook_backup::{BackupWriter, GroupManifest, GroupPosition, GroupWriter};
-use mailrook_cluster::{ExportPosition, Node};
+use mailrook_backup::{BackupError, BackupWriter, GroupManifest, GroupPosition, GroupWriter};
+use mailrook_cluster::{ExportPosition, GroupError, Node};
 use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection};
 use mailrook_mailbox::{
     BODY_RECORDS, chunk_keys, chunk_part_keys, message_body_key, visit_chunk_keys,
@@ -13,6 +15,7 @@ use mailrook_types::ShardId;
 use super::{
     body_filter::BodyFilter,
     error::TaskError,
+    omissions::Omissions,
     pacer::Pacer,
     progress::{Cancelled, ReadProgress},
 };
@@ -23,6 +26,15 @@ const KEYS_END: [u8; 1] = [0xff];
 /// Number of new message keys collected before their bodies are read, so that the records in
 /// between stay contiguous in the packs.
 const TEXTS_AT_A_TIME: usize = 20_000;
+
+/// Maximum number of omitted chunks and parts per group. Their list takes 1 MB of a response.
+const OMITTED_MAX: usize = 50_000;
+
+/// A group's part of a snapshot.
+pub struct StoredGroup {
+    pub manifest: GroupManifest,
+    pub omissions: Omissions,
+}
 
 /// Callback that counts the bytes read. It may sleep, and fails if the read was cancelled.
 type ByteCounter<'a> = &'a dyn Fn(usize) -> Result<(), Cancelled>;
@@ -39,20 +51,34 @@ pub fn back_up_group(
     shard: ShardId,
     progress: &ReadProgress,
     begins: &dyn Fn(u64),
-) -> Result<GroupManifest, TaskError> {
+) -> Result<StoredGroup, TaskError> {
     let pace = pacer.for_reader(node);
     let count = |bytes: usize| {
         pace();
         progress.count(bytes)
     };
     let mut written = None;
-    node.export_state(shard, &mut |state, position| {
+    let exported = node.export_state(shard, &mut |state, position| {
         begins(position.index);
         let group = writer.begin_group(shard.0, group_position(position));
-        let write = |group| write_group(state, group, shard, &count);
+        let write = |mut group: GroupWriter| -> Result<StoredGroup, TaskError> {
+            let omitted = write_group(state, &mut group, shard, &count)?;
+            Ok(StoredGroup {
+                manifest: group.finish()?,
+                omissions: Omissions::find(state, writer, shard, &omitted)?,
+            })
+        };
         written = Some(group.map_err(TaskError::from).and_then(write));
-    })?;
-    written.unwrap_or(Err(TaskError::StateUnavailable))
+    });
+    match (exported, written) {
+        // The replica also reports the damage that was passed over.
+        (
+            Ok(()) | Err(GroupError::Damaged { .. } | GroupError::AwaitsRepair { .. }),
+            Some(written),
+        ) => written,
+        (Ok(()), None) => Err(TaskError::StateUnavailable),
+        (Err(error), _) => Err(error.into()),
+    }
 }
 
 fn group_position(position: ExportPosition) -> GroupPosition {
@@ -63,12 +89,13 @@ fn group_position(position: ExportPosition) -> GroupPosition {
     }
 }
 
+/// Returns the keys of the omitted values.
 fn write_group(
     state: &dyn ReadView,
-    mut group: GroupWriter,
+    group: &mut GroupWriter,
     shard: ShardId,
     count: ByteCounter<'_>,
-) -> Result<GroupManifest, TaskError> {
+) -> Result<Vec<Vec<u8>>, TaskError> {
     if shard == ShardId::META {
         // Without the directory no mail can be matched to an address.
         group.store_records_twice();
@@ -95,7 +122,7 @@ fn write_group(
                 new_texts.push(body);
             }
             if new_texts.len() >= TEXTS_AT_A_TIME {
-                write_texts(state, &mut group, &mut new_texts, count)?;
+                write_texts(state, group, &mut new_texts, count)?;
             }
             Ok(())
         };
@@ -106,13 +133,13 @@ fn write_group(
         };
         state.scan(space, &[], &KEYS_END, ScanDirection::Forward, &mut visit)?;
         result?;
-        write_texts(state, &mut group, &mut new_texts, count)?;
+        write_texts(state, group, &mut new_texts, count)?;
     }
     // The directory has no bodies, and its records have a different layout.
-    if shard != ShardId::META {
-        write_chunks(state, &mut group, count)?;
+    if shard == ShardId::META {
+        return Ok(Vec::new());
     }
-    Ok(group.finish()?)
+    write_chunks(state, group, count)
 }
 
 /// Writes new messages in record order, so that each account's mail is contiguous and can be
@@ -123,12 +150,15 @@ fn write_texts(
     body_keys: &mut Vec<Vec<u8>>,
     count: ByteCounter<'_>,
 ) -> Result<(), TaskError> {
-    // Returns the value if it was new. `write_chunks` reports a missing one.
+    // Returns the value if it was new. `write_chunks` reports a missing or damaged one.
     let mut write = |key: &[u8]| -> Result<Option<Vec<u8>>, TaskError> {
         if group.has_large_value(key)? {
             return Ok(None);
         }
-        let value = state.get(KeySpace::Body, key)?;
+        let value = match state.get(KeySpace::Body, key) {
+            Err(KvError::Damaged(_)) => None,
+            value => value?,
+        };
         if let Some(value) = &value {
             group.store_ahead(key, value)?;
             count(value.len())?;
@@ -148,21 +178,28 @@ fn write_texts(
     Ok(())
 }
 
-/// Writes body chunks. Chunks already in the repository are not read.
+/// Writes body chunks, and returns the keys of the damaged ones. Chunks already in the repository
+/// are not read.
 fn write_chunks(
     state: &dyn ReadView,
     group: &mut GroupWriter,
     count: ByteCounter<'_>,
-) -> Result<(), TaskError> {
-    let mut result = Ok(());
+) -> Result<Vec<Vec<u8>>, TaskError> {
+    let (mut result, mut omitted) = (Ok(()), Vec::new());
     let mut write = |key: &[u8]| -> Result<(), TaskError> {
         let mut bytes = 0;
-        group.large_value(key, &mut || {
+        let stored = group.large_value(key, &mut || {
             let missing = || KvError::Damaged("a body chunk is missing".to_owned());
             let chunk = state.get(KeySpace::Body, key)?.ok_or_else(missing)?;
             bytes = chunk.len();
             Ok(chunk)
-        })?;
+        });
+        match stored {
+            Err(BackupError::Store(KvError::Damaged(_))) if omitted.len() < OMITTED_MAX => {
+                omitted.push(key.to_vec());
+            }
+            stored => stored?,
+        }
         count(bytes)?;
         Ok(())
     };
@@ -170,7 +207,7 @@ fn write_chunks(
         result = write(key);
         continue_if(result.is_ok())
     })?;
-    result
+    result.map(|()| omitted)
 }
 
 fn continue_if(goes_on: bool) -> ControlFlow<()> {

@@ -18,6 +18,7 @@ mod group_reader;
 mod job;
 mod log_comparison;
 mod metrics;
+mod omissions;
 mod pacer;
 mod peers;
 mod progress;

@@ -49,6 +49,9 @@ pub struct SnapshotRecord {
     /// Public keys that the snapshot is encrypted for; empty in records written by older versions.
     #[serde(default)]
     pub recipients: Vec<Recipient>,
+    /// Description of the damaged mail that the snapshot omits; absent if it is complete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub omission: Option<String>,
 }
 
 /// Known repositories, and the latest results of snapshots, pruning and verification.
@@ -223,6 +226,7 @@ mod tests {
             new_bytes: 1,
             repository: Some(repository.to_owned()),
             recipients: old.clone(),
+            omission: None,
         };
         let mut records = BackupRecords::default();
         records.set_last(made("one"));

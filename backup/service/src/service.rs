@@ -406,6 +406,9 @@ impl BackupService {
                     new_bytes = made.new_bytes,
                     "backup completed"
                 );
+                if let Some(cause) = &made.omission {
+                    warn!(id = made.id, cause, "the backup is incomplete");
+                }
                 if is_configured {
                     *failure = None;
                 }
@@ -684,6 +687,7 @@ fn snapshot_info(made: &SnapshotRecord) -> BackupSnapshot {
         time: Timestamp(made.time_ms).rfc3339(),
         bytes: made.bytes,
         new_bytes: made.new_bytes,
+        omission: made.omission.clone(),
     }
 }
 

@@ -27,7 +27,9 @@ use super::{
     access::BackupWorkers,
     archive::archive_group,
     error::TaskError,
+    group_reader::StoredGroup,
     job::BackupJob,
+    omissions::Omissions,
     records::SnapshotRecord,
     replicas::{BackedUpGroup, Replicas},
     rollback_guard::RollbackGuard,
@@ -195,7 +197,7 @@ impl SnapshotMaker<'_> {
         // A group created in the meantime goes into the next snapshot.
         groups.retain(|group| read.contains_key(&group.shard));
         for group in &groups {
-            if read[&group.shard].summary().position.timeline() != group.timeline {
+            if read[&group.shard].manifest.summary().position.timeline() != group.timeline {
                 return Err(TaskError::Recovered(group.shard));
             }
         }
@@ -203,7 +205,7 @@ impl SnapshotMaker<'_> {
         let guard = RollbackGuard::open(self.workers, self.replicas, self.job).await?;
         guard.check_all(&groups).await?;
         let archived = groups.into_iter().map(|group| {
-            let position = read[&group.shard].summary().position.index;
+            let position = read[&group.shard].manifest.summary().position.index;
             let followed = self.run.logs.lock().get(&group.shard).copied();
             let followed = followed.filter(|log| log.position == position);
             let after = followed.map_or(position, |log| log.last_archived);
@@ -212,7 +214,12 @@ impl SnapshotMaker<'_> {
         let archived = stream::iter(archived).buffer_unordered(ARCHIVE_AT_ONCE);
         archived.try_collect::<()>().await?;
         let job = self.job.clone();
-        let manifests: Vec<GroupManifest> = read.into_values().collect();
+        let (mut manifests, mut omissions) = (Vec::new(), Omissions::default());
+        for group in read.into_values() {
+            manifests.push(group.manifest);
+            omissions.extend(group.omissions);
+        }
+        let omission = omissions.describe(&self.replicas.directory).await;
         let sum = |count: fn(&GroupSummary) -> u64| -> u64 {
             let counts = manifests.iter().map(|group| count(group.summary()));
             counts.sum()
@@ -225,7 +232,7 @@ impl SnapshotMaker<'_> {
                 program: env!("CARGO_PKG_VERSION").to_owned(),
                 private: Vec::new(),
             };
-            let id = writer.commit(manifests, facts)?;
+            let id = writer.commit_omitting(manifests, facts, &omissions.values)?;
             Ok::<_, TaskError>((id, writer.repository()))
         });
         let (id, repository) = committed.await??;
@@ -237,6 +244,7 @@ impl SnapshotMaker<'_> {
             new_bytes,
             repository: Some(repository.to_string()),
             recipients: self.job.recipients.clone(),
+            omission,
         })
     }
 
@@ -258,12 +266,13 @@ impl SnapshotMaker<'_> {
         }
     }
 
-    /// Reads all groups, a few at a time on each node.
+    /// Reads all groups, a few at a time on each node. A group is accepted with omissions only
+    /// after its other replicas were tried.
     async fn read_all(
         &self,
         mut groups: Vec<BackedUpGroup>,
-    ) -> Result<BTreeMap<ShardId, GroupManifest>, TaskError> {
-        let mut read = BTreeMap::new();
+    ) -> Result<BTreeMap<ShardId, StoredGroup>, TaskError> {
+        let mut read: BTreeMap<ShardId, StoredGroup> = BTreeMap::new();
         let mut failed: BTreeSet<(ShardId, NodeId)> = BTreeSet::new();
         for round in 1..=ROUNDS_MAX {
             let assigned = assign(&groups, &failed, self.job.only_seen_by(self.workers.own_id))?;
@@ -279,7 +288,18 @@ impl SnapshotMaker<'_> {
             let mut causes = Vec::new();
             for (shard, node, result) in join_all(of_nodes).await.into_iter().flatten() {
                 match result {
-                    Ok(group) => drop(read.insert(shard, group)),
+                    Ok(group) => {
+                        let omitted = group.omissions.values.len();
+                        if omitted > 0 {
+                            failed.insert((shard, node));
+                        }
+                        if read
+                            .get(&shard)
+                            .is_none_or(|best| omitted <= best.omissions.values.len())
+                        {
+                            read.insert(shard, group);
+                        }
+                    }
                     Err(cause) => {
                         warn!(
                             %shard,
@@ -287,11 +307,17 @@ impl SnapshotMaker<'_> {
                             "a shard could not be backed up; trying again"
                         );
                         failed.insert((shard, node));
-                        causes.push(cause);
+                        causes.extend((!read.contains_key(&shard)).then_some(cause));
                     }
                 }
             }
-            if causes.is_empty() {
+            let is_due = |group: &BackedUpGroup| {
+                let omitted = read
+                    .get(&group.shard)
+                    .map(|best| best.omissions.values.len());
+                needs_another_read(group, omitted, &failed)
+            };
+            if causes.is_empty() && (round == ROUNDS_MAX || !groups.iter().any(is_due)) {
                 return Ok(read);
             }
             if round == ROUNDS_MAX {
@@ -299,7 +325,7 @@ impl SnapshotMaker<'_> {
             }
             tokio::time::sleep(ROUND_PAUSE).await;
             groups = self.replicas.groups().await?;
-            groups.retain(|group| !read.contains_key(&group.shard));
+            groups.retain(is_due);
         }
         Err(TaskError::Internal(
             "no Raft group could be backed up".to_owned(),
@@ -307,7 +333,7 @@ impl SnapshotMaker<'_> {
     }
 
     /// Reads a group on `node`, and waits for the result.
-    async fn read_on(&self, node: NodeId, shard: ShardId) -> Result<GroupManifest, TaskError> {
+    async fn read_on(&self, node: NodeId, shard: ShardId) -> Result<StoredGroup, TaskError> {
         let (mut unanswered, begun) = (0, Instant::now());
         loop {
             let response = self
@@ -327,16 +353,14 @@ impl SnapshotMaker<'_> {
                 }
                 Ok(GroupProgress::Done { bytes, manifest }) => {
                     note(bytes, true);
-                    let manifest = STANDARD
-                        .decode(manifest)
-                        .map_err(|error| TaskError::Internal(error.to_string()))?;
-                    let manifest = GroupManifest::decode(&manifest)
-                        .map_err(|error| TaskError::Internal(error.to_string()))?;
-                    self.run
-                        .note_position(shard, manifest.summary().position.index);
-                    return Ok(manifest);
+                    return self.stored_group(shard, &manifest, Omissions::default());
                 }
-                Ok(GroupProgress::Failed { cause }) => return Err(TaskError::Worker(cause)),
+                Ok(GroupProgress::Failed { cause, partial }) => {
+                    let (manifest, omissions) = partial.ok_or(TaskError::Worker(cause))?;
+                    let group = self.stored_group(shard, &manifest, omissions)?;
+                    note(group.manifest.summary().bytes, true);
+                    return Ok(group);
+                }
                 Err(cause) => {
                     unanswered += 1;
                     if unanswered >= UNANSWERED_MAX {
@@ -352,6 +376,26 @@ impl SnapshotMaker<'_> {
         }
     }
 
+    /// Decodes a worker's result, and records its position.
+    fn stored_group(
+        &self,
+        shard: ShardId,
+        manifest: &str,
+        omissions: Omissions,
+    ) -> Result<StoredGroup, TaskError> {
+        let manifest = STANDARD
+            .decode(manifest)
+            .map_err(|error| TaskError::Internal(error.to_string()))?;
+        let manifest = GroupManifest::decode(&manifest)
+            .map_err(|error| TaskError::Internal(error.to_string()))?;
+        self.run
+            .note_position(shard, manifest.summary().position.index);
+        Ok(StoredGroup {
+            manifest,
+            omissions,
+        })
+    }
+
     /// Archives a group's log up to its commit index, and returns the last archived index.
     async fn archive(&self, group: &BackedUpGroup, after: u64) -> Result<u64, TaskError> {
         // The next coordinator resumes after the last file, so there must be no gap before it.
@@ -364,6 +408,16 @@ impl SnapshotMaker<'_> {
             Some(_) => Err(TaskError::LogPurged(group.shard)),
         }
     }
+}
+
+/// True if a group is not stored yet, or an untried replica may have its `omitted` values.
+fn needs_another_read(
+    group: &BackedUpGroup,
+    omitted: Option<usize>,
+    failed: &BTreeSet<(ShardId, NodeId)>,
+) -> bool {
+    let is_untried = |node: &NodeId| !failed.contains(&(group.shard, *node));
+    omitted.is_none_or(|omitted| omitted > 0 && group.nodes.iter().any(is_untried))
 }
 
 /// Returns `nodes` in order, with `own` moved to the front.
@@ -421,6 +475,17 @@ mod tests {
             leader: NodeId(1),
             nodes: nodes.iter().copied().map(NodeId).collect(),
         }
+    }
+
+    #[test]
+    fn omissions_are_accepted_only_after_every_replica_was_tried() {
+        let group = group(1, &[1, 2]);
+        let mut failed = BTreeSet::from([(ShardId(1), NodeId(1))]);
+        assert!(needs_another_read(&group, Some(3), &failed));
+        assert!(!needs_another_read(&group, Some(0), &failed));
+        failed.insert((ShardId(1), NodeId(2)));
+        assert!(!needs_another_read(&group, Some(3), &failed));
+        assert!(needs_another_read(&group, None, &failed));
     }
 
     #[test]

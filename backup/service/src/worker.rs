@@ -10,8 +10,9 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use mailrook_backup::{ArchivedEntry, BackupWriter, GroupManifest, timeline_of};
+use mailrook_backup::{ArchivedEntry, BackupWriter, timeline_of};
 use mailrook_cluster::{CommittedEntries, CommittedEntry, Node};
+use mailrook_sizing::MemoryShare;
 use mailrook_supervisor::supervise_blocking;
 use mailrook_types::{ShardId, Timestamp};
 use parking_lot::Mutex;
@@ -19,7 +20,11 @@ use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
 use super::{
-    error::TaskError, group_reader::back_up_group, job::BackupJob, pacer::Pacer,
+    error::TaskError,
+    group_reader::{StoredGroup, back_up_group},
+    job::BackupJob,
+    omissions::Omissions,
+    pacer::Pacer,
     progress::ReadProgress,
 };
 
@@ -28,8 +33,10 @@ use super::{
 /// machine.
 const NICENESS: i32 = 10;
 
-/// Size of the batches in which a log is archived.
-const LOG_PART_BYTES: usize = 8 << 20;
+/// Size of the batches in which a log is archived. Eight logs are archived concurrently.
+fn log_part_bytes() -> usize {
+    MemoryShare::BackupLogs.as_usize() / 8
+}
 
 /// Timeout for a replica to apply the entries that its leader has committed. An idle leader sends
 /// its commit index every 1.5 s.
@@ -56,7 +63,13 @@ pub enum GroupProgress {
     /// The group is stored. `manifest` is its Base64-encoded part of the snapshot.
     Done { bytes: u64, manifest: String },
     /// The backup of the group failed.
-    Failed { cause: String },
+    Failed {
+        cause: String,
+        /// Manifest and omissions, if all but some bodies is stored. Coordinators of earlier
+        /// releases ignore this, and so never take the group for complete.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        partial: Option<(String, Omissions)>,
+    },
 }
 
 /// Archived part of a group's log.
@@ -100,7 +113,7 @@ struct GroupTask {
     progress: Arc<ReadProgress>,
     /// Raft log index at which the group's state is being read.
     position: OnceLock<u64>,
-    result: OnceLock<Result<GroupManifest, TaskError>>,
+    result: OnceLock<Result<StoredGroup, TaskError>>,
 }
 
 impl GroupTask {
@@ -111,12 +124,20 @@ impl GroupTask {
                 bytes,
                 position: self.position.get().copied(),
             },
-            Some(Ok(manifest)) => GroupProgress::Done {
+            Some(Ok(group)) if group.omissions.is_empty() => GroupProgress::Done {
                 bytes,
-                manifest: STANDARD.encode(manifest.encode()),
+                manifest: STANDARD.encode(group.manifest.encode()),
+            },
+            Some(Ok(group)) => GroupProgress::Failed {
+                cause: TaskError::BodiesDamaged.to_string(),
+                partial: Some((
+                    STANDARD.encode(group.manifest.encode()),
+                    group.omissions.clone(),
+                )),
             },
             Some(Err(cause)) => GroupProgress::Failed {
                 cause: cause.to_string(),
+                partial: None,
             },
         }
     }
@@ -202,6 +223,7 @@ impl BackupWorker {
         if let Err(error) = spawned {
             return GroupProgress::Failed {
                 cause: format!("cannot spawn a thread: {error}"),
+                partial: None,
             };
         }
         tasks.insert(name, task);
@@ -217,7 +239,7 @@ impl BackupWorker {
         run: &str,
         shard: ShardId,
         task: &GroupTask,
-    ) -> Result<GroupManifest, TaskError> {
+    ) -> Result<StoredGroup, TaskError> {
         lower_priority();
         let open = self.open_run(job, run)?;
         let (writer, pacer) = (&open.writer, &open.pacer);
@@ -284,7 +306,7 @@ impl BackupWorker {
         loop {
             match self
                 .node
-                .export_log(shard, archived.index, LOG_PART_BYTES)?
+                .export_log(shard, archived.index, log_part_bytes())?
             {
                 CommittedEntries::Purged { last_index } => {
                     let stored = writer.archived_after(shard.0, timeline, archived.index)?;

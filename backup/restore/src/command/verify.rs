@@ -54,8 +54,14 @@ pub fn run(arguments: &VerifyArguments, context: &Context) -> Result<(), CliErro
         Err(error @ BackupError::Diverged { .. }) => Some(error.to_string()),
         Err(error) => return Err(refused(error)),
     };
+    let omission = match snapshots.last().filter(|_| source.at.is_none()) {
+        Some(newest) => catalog.omission(&newest.id).map_err(refused)?,
+        None => None,
+    };
+    let is_complete = omission.is_none();
     let staleness = (divergence.clone())
-        .or_else(|| staleness(newest, arguments.age_limit(context), Timestamp::now()));
+        .or_else(|| staleness(newest, arguments.age_limit(context), Timestamp::now()))
+        .or(omission.map(|text| format!("{text}: see docs/guides/cluster/repair.md")));
     if let Some(count) = arguments.restore {
         return trial_restore::run(source, count.get().into(), staleness, context);
     }
@@ -65,7 +71,7 @@ pub fn run(arguments: &VerifyArguments, context: &Context) -> Result<(), CliErro
         verified.problems.extend_from_slice(&verified.gaps);
     }
     let target_time = damaged_time(&verified, &snapshots);
-    let affected = match verified.problems.is_empty() {
+    let affected = match is_complete && verified.problems.is_empty() {
         true => Ok(None),
         false => affected::find(source, target_time, context),
     };
@@ -88,7 +94,7 @@ pub fn run(arguments: &VerifyArguments, context: &Context) -> Result<(), CliErro
         let mut lines: Vec<String> = problems.iter().map(ToString::to_string).collect();
         match (problems.is_empty(), newest) {
             (true, Some(newest)) => lines.push(success_text(&verified, newest)),
-            _ if verified.problems.is_empty() => {}
+            _ if is_complete && verified.problems.is_empty() => {}
             _ => lines.push(affected_text(&affected, target_time)),
         }
         if !verified.losses.is_empty() {

@@ -72,10 +72,12 @@ impl BackupService {
         let failure = self.failure.lock().clone();
         let archiving_since = *self.archiving_since.lock();
         let stall = archiving_since.and_then(|since| archive::stall(since.elapsed()));
+        let omission = last.as_ref().and_then(|last| last.omission.clone());
         let failures = [
             ("the last snapshot failed: ", failure.map(|of| of.cause)),
             ("the Raft log is not archived: ", archive.problem.or(stall)),
             ("old backups cannot be removed: ", records.prune_failure),
+            ("the last snapshot is incomplete: ", omission),
         ];
         let failures = failures.into_iter();
         let failures = failures.filter_map(|(work, cause)| Some((work, cause?)));
