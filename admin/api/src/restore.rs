@@ -21,6 +21,11 @@ pub enum RestoreStep {
         #[serde(default)]
         after: Option<u32>,
     },
+    /// Reads bodies on the account's shard, to find the damaged ones.
+    FindDamaged {
+        /// Digests of up to 16 bodies, in Base64.
+        digests: Vec<String>,
+    },
     /// Creates the account, with its passwords given as verifiers (hashes).
     Account {
         enabled: bool,
@@ -119,11 +124,15 @@ pub enum RestoreStep {
 }
 
 impl RestoreStep {
+    /// Maximum number of digests in [`RestoreStep::FindDamaged`]. Reading them takes up to 8 MiB.
+    pub const DIGESTS_MAX: usize = 16;
+
     /// True if the step may change something.
     pub(crate) fn is_change(&self) -> bool {
         !matches!(
             self,
             RestoreStep::List { .. }
+                | RestoreStep::FindDamaged { .. }
                 | RestoreStep::FindRestored { .. }
                 | RestoreStep::Unfinished { set: None, .. }
                 | RestoreStep::Policy { add: false, .. }
@@ -239,6 +248,8 @@ pub enum RestoreReply {
     Mailbox { uid_validity: u32, keeps_uids: bool },
     /// UIDs assigned to the added messages, in message order, such as `4:7,9`.
     Added { uids: String },
+    /// Digests of the bodies that cannot be read.
+    Damaged { digests: Vec<String> },
     /// The step succeeded.
     Done,
     /// ID of the account that was restored in place of a removed one; `None` if it was never
@@ -283,6 +294,9 @@ pub struct RestoreBatch {
     pub mailbox: String,
     /// Original UID of each message, in ascending order.
     pub uids: Vec<u32>,
+    /// True to add no message, and only repair damaged copies of the bodies.
+    #[serde(default)]
+    pub repair: bool,
 }
 
 impl RestoreBatch {

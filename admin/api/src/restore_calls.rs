@@ -25,6 +25,12 @@ calls! {
         AdminReply::Restored { restored: RestoreReply::Messages(messages) } => messages,
     }
 
+    /// Returns the digests of the damaged bodies among these.
+    pub fn find_damaged(user: Address, digests: Vec<String>) -> Vec<String> {
+        AdminRequest::Restore { user, step: RestoreStep::FindDamaged { digests } };
+        AdminReply::Restored { restored: RestoreReply::Damaged { digests } } => digests,
+    }
+
     /// Starts restoring a mailbox. Returns its UIDVALIDITY, and true if it keeps its UIDs.
     pub fn begin(
         user: Address,

@@ -21,10 +21,11 @@ use mailrook_store_api::{
     shard::{
         AccountOperation, AccountOperationReply, AnnotationUpdate, AppendBatch, BodySource,
         CommandRefusal, MailboxRef, NewMailbox, NewMessage, RestoredNumbers, SERVER_MAILBOX_ID,
+        ShardAnswer, ShardQuery,
     },
 };
 use mailrook_types::{
-    AccountId, Address, Feature, MailboxName, ModSeq, SpecialUse, Timestamp, Uid, UidSet,
+    AccountId, Address, BlobHash, Feature, MailboxName, ModSeq, SpecialUse, Timestamp, Uid, UidSet,
     UidValidity,
 };
 use tokio::task::{JoinError, spawn_blocking};
@@ -152,6 +153,7 @@ impl RequestHandler {
                 restored(Box::pin(self.rebind_shares(removed, &account)).await?)
             }
             RestoreStep::Uidls { uidls } => self.restore_uidls(account.id, uidls).await,
+            RestoreStep::FindDamaged { digests } => self.find_damaged(account.id, digests).await,
             RestoreStep::List { mailbox, after } => {
                 let name = mailbox_name(&mailbox)?;
                 let messages = self.stored_messages(&account, name, after).await?;
@@ -416,6 +418,47 @@ impl RequestHandler {
         Ok(messages)
     }
 
+    async fn find_damaged(&self, account: AccountId, asked: Vec<String>) -> AdminResult {
+        if asked.len() > RestoreStep::DIGESTS_MAX {
+            let text = format!(
+                "send at most {} digests at a time",
+                RestoreStep::DIGESTS_MAX
+            );
+            return Err(AdminError::Invalid(text));
+        }
+        let mut reads = Vec::new();
+        for digest in &asked {
+            let bytes = STANDARD.decode(digest).unwrap_or_default();
+            let invalid = |_| AdminError::Invalid("a digest must be 32 bytes in Base64".to_owned());
+            let hash = BlobHash(<[u8; 32]>::try_from(bytes).map_err(invalid)?);
+            reads.push(self.is_body_damaged(account, hash));
+        }
+        // In a cluster, each damaged body takes the store's timeout, so read them concurrently.
+        let results = futures::future::try_join_all(reads).await?;
+        let digests = (asked.into_iter().zip(results))
+            .filter_map(|(digest, is_damaged)| is_damaged.then_some(digest))
+            .collect();
+        restored(RestoreReply::Damaged { digests })
+    }
+
+    async fn is_body_damaged(
+        &self,
+        account: AccountId,
+        hash: BlobHash,
+    ) -> Result<bool, StoreError> {
+        // With two chunks per query, a small body needs only one.
+        let (mut first, count) = (0, 2);
+        loop {
+            let query = ShardQuery::Chunks { hash, first, count };
+            match self.mailstore.query(account, query).await {
+                Ok(ShardAnswer::Chunks(chunks)) if chunks.len() == count as usize => first += count,
+                Ok(_) => return Ok(false),
+                Err(StoreError::Damaged(_)) => return Ok(true),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
     async fn begin_mailbox(
         &self,
         account: AccountId,
@@ -471,7 +514,10 @@ impl RequestHandler {
     /// Adds messages to a mailbox. `octets` is an encoded [`AppendBatch`].
     pub(super) async fn restore_messages(&self, batch: RestoreBatch, octets: Bytes) -> AdminResult {
         let account = self.known_account(&batch.user).await?;
-        let mailbox = MailboxRef::Name(mailbox_name(&batch.mailbox)?);
+        let mailbox = match batch.repair {
+            true => MailboxRef::REPAIR_ONLY,
+            false => MailboxRef::Name(mailbox_name(&batch.mailbox)?),
+        };
         let internal = |error: JoinError| AdminError::Internal(error.to_string());
         let parts = spawn_blocking(move || split_for_commands(&batch.uids, &octets));
         let parts = parts.await.map_err(internal)??;
@@ -491,7 +537,10 @@ impl RequestHandler {
                 .mailstore
                 .restore(&mut sequence, account.id, request)
                 .await?;
-            uids = uids.union(&added.map_err(refused)?.uids);
+            match added {
+                Err(CommandRefusal::NoSuchMailbox) if mailbox == MailboxRef::REPAIR_ONLY => {}
+                added => uids = uids.union(&added.map_err(refused)?.uids),
+            }
         }
         restored(RestoreReply::Added {
             uids: uids.to_string(),

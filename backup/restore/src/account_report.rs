@@ -30,7 +30,8 @@ pub(super) struct AccountReport {
     /// Number of backed-up messages that match the selection, including those the account still
     /// has.
     pub(super) selected: usize,
-    /// True if the restore creates the account, or any of its mailboxes, contacts or Sieve scripts.
+    /// True if the restore creates the account, or any of its mailboxes, contacts or Sieve scripts,
+    /// or has damaged bodies to replace.
     pub(super) creates: bool,
     /// Times of the first and the last deletion, with `--deleted-since`.
     pub(super) deletions: Option<(Timestamp, Timestamp)>,

@@ -1,35 +1,55 @@
 //! Blocking calls to the admin API of the cluster that receives a restore.
 
-use mailrook_admin_api::{AdminCall, AdminClient, AdminClientError, AdminReply, Pages};
+use std::sync::OnceLock;
+
+use mailrook_admin_api::{
+    AdminCall, AdminClient, AdminClientError, AdminReply, AdminRequest, Pages,
+};
 use tokio::runtime::Builder;
 
 use super::error::{RestoreError, failed};
 
 /// Blocking counterpart of [`AdminClient`].
-pub(super) struct AdminConnection(AdminClient);
+pub(super) struct AdminConnection {
+    client: AdminClient,
+    reports_damage: OnceLock<bool>,
+}
 
 impl AdminConnection {
     pub(super) fn new(client: AdminClient) -> AdminConnection {
-        AdminConnection(client)
+        AdminConnection {
+            client,
+            reports_damage: OnceLock::new(),
+        }
     }
 
     pub(super) fn send<T>(&self, call: AdminCall<T>) -> Result<T, RestoreError> {
-        block_on(self.0.send(call))
+        block_on(self.client.send(call))
     }
 
     /// Fetches the next page of a list; `None` after the last page.
     pub(super) fn next_page<T>(&self, pages: &mut Pages<T>) -> Result<Option<T>, RestoreError> {
-        block_on(self.0.next_page(pages))
+        block_on(self.client.next_page(pages))
     }
 
     /// Fetches all records of a list.
     pub(super) fn collect<T>(&self, first: AdminCall<Vec<T>>) -> Result<Vec<T>, RestoreError> {
-        block_on(self.0.collect(first))
+        block_on(self.client.collect(first))
+    }
+
+    /// True if the node's status showed unrepaired damage at the first call.
+    pub(super) fn reports_damage(&self) -> Result<bool, RestoreError> {
+        if let Some(known) = self.reports_damage.get() {
+            return Ok(*known);
+        }
+        let scrub = self.send(AdminRequest::status())?.scrub;
+        let has_damage = scrub.is_some_and(|scrub| !scrub.damage.is_empty());
+        Ok(*self.reports_damage.get_or_init(|| has_damage))
     }
 
     /// Sends an encoded batch of messages.
     pub(super) fn send_messages(&self, body: Vec<u8>) -> Result<AdminReply, RestoreError> {
-        block_on(self.0.restore(body))
+        block_on(self.client.restore(body))
     }
 }
 

@@ -43,10 +43,18 @@ impl MessageBatch {
                 user: user.clone(),
                 mailbox: mailbox.to_owned(),
                 uids: Vec::new(),
+                repair: false,
             },
             messages: Vec::new(),
             bytes: 0,
         }
+    }
+
+    /// Starts a batch that only repairs bodies.
+    pub(super) fn for_repair(user: &Address) -> MessageBatch {
+        let mut batch = MessageBatch::new(user, MailboxName::inbox().as_str());
+        batch.head.repair = true;
+        batch
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -14,6 +14,7 @@ mod account_state;
 mod admin_connection;
 mod annotations;
 mod batch;
+mod body_repair;
 mod cluster_import;
 mod command;
 mod comparison;

@@ -47,6 +47,9 @@ impl MailTransfer<'_, '_> {
         if self.is_staged {
             self.discard_unknown(had)?;
         }
+        if !present.is_empty() {
+            self.repair_bodies(had)?;
+        }
         for (mailbox, presence) in had.iter().zip(self.compare(had, present)) {
             if self
                 .restore

@@ -136,3 +136,47 @@ fn scrub_of_a_single_node_names_the_damaged_message() {
     );
     deliver(node.port("smtp"), USER, "The rest is still served.");
 }
+
+#[test]
+fn backup_omits_a_damaged_message_and_a_restore_repairs_it() {
+    let mut machines = start_with_message(1);
+    let [key, intact, later] =
+        ["backup.key", "intact", "later"].map(|name| machines.data(name).display().to_string());
+    let back_up =
+        |node: &Node, to: &str| node.run(&["backup", "create", "--to", to, "--recipient", &key]);
+    machines.nodes[0].done(&["backup", "key", &key]);
+    assert_eq!(back_up(&machines.nodes[0], &intact).0, 0);
+    damage_message(&mut machines, 1);
+    let node = &machines.nodes[0];
+    node.until_ready();
+
+    let (code, _, said) = back_up(node, &later);
+    assert!(
+        code == 1 && said.contains("UID 1 in INBOX of a@example.test"),
+        "{said}"
+    );
+    let (code, printed, _) = node.run(&["backup", "verify", "--from", &later, "--key", &key]);
+    assert!(code == 1 && printed.contains("INBOX, UID 1"), "{printed}");
+
+    until_status_says(node, "Affected: UID 1");
+    let restore =
+        |from: &str| node.run(&["restore", "account", USER, "--from", from, "--key", &key]);
+    let (code, printed, said) = restore(&later);
+    assert!(
+        code == 1 && printed.contains("stays damaged"),
+        "{printed}{said}"
+    );
+    let (code, printed, said) = restore(&intact);
+    assert!(
+        code == 0 && printed.contains("Repaired 1 damaged"),
+        "{printed}{said}"
+    );
+
+    let (mut imap, _) = Session::open(node.port("imap"));
+    imap.tagged("a", &format!("LOGIN {USER} \"{PASSWORD}\""));
+    assert!(imap.tagged("b", "EXAMINE INBOX").contains("* 1 EXISTS"));
+    let reply = imap.tagged("c", "UID FETCH 1 BODY.PEEK[]");
+    assert!(reply.contains(&blake3::hash(&[99]).to_string()), "{reply}");
+    assert_eq!(back_up(node, &later).0, 0);
+    node.done(&["backup", "verify", "--from", &later]);
+}

@@ -55,6 +55,7 @@ async fn restore(
         user: Address::parse(USER).unwrap(),
         mailbox: mailbox.to_owned(),
         uids: uids.to_vec(),
+        repair: false,
     };
     let messages = AppendBatch {
         mailbox: MailboxRef::Name(MailboxName::inbox()),

@@ -1,0 +1,93 @@
+//! Repair of live messages whose bodies are damaged. They keep their mailboxes, UIDs and flags.
+//!
+//! The server must read the selected mail to find them, so this runs only while it reports damage.
+
+use std::ops::ControlFlow;
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use mailrook_admin_api::{RestoreStep, counted, restore_calls};
+
+use super::{
+    account_state::{PastMailbox, PastMessage},
+    batch::MessageBatch,
+    error::RestoreError,
+    mail_transfer::MailTransfer,
+};
+
+impl MailTransfer<'_, '_> {
+    /// Repairs the damaged live copies of the selected messages.
+    pub(super) fn repair_bodies(&mut self, had: &[PastMailbox]) -> Result<(), RestoreError> {
+        if !self.target.server.reports_damage()? {
+            return Ok(());
+        }
+        let selection = self.restore.selection;
+        let mut repaired = 0;
+        for mailbox in had
+            .iter()
+            .filter(|of| selection.takes_folder(of.info.name.as_str()))
+        {
+            self.restore
+                .observer
+                .progress(&format!("{}: looking for damage", mailbox.info.name));
+            let selected = mailbox
+                .messages
+                .iter()
+                .filter(|of| selection.takes_message(of));
+            for message in self.find_damaged(&Vec::from_iter(selected))? {
+                self.report.creates = true;
+                if self.repair(mailbox, message)? {
+                    repaired += 1;
+                } else {
+                    let name = message.loss_text(&mailbox.info);
+                    self.report
+                        .losses
+                        .push(format!("{name} stays damaged: try an earlier --at"));
+                }
+            }
+        }
+        if repaired > 0 {
+            let count = counted(repaired, "damaged message", "damaged messages");
+            self.report.notes.push(match self.restore.dry_run {
+                true => format!("{count} would be repaired in place."),
+                false => format!("Repaired {count} in place."),
+            });
+        }
+        Ok(())
+    }
+
+    fn find_damaged<'m>(
+        &self,
+        messages: &[&'m PastMessage],
+    ) -> Result<Vec<&'m PastMessage>, RestoreError> {
+        let digest = |message: &&PastMessage| STANDARD.encode(message.detail.hash.0);
+        let mut damaged = Vec::new();
+        for some in messages.chunks(RestoreStep::DIGESTS_MAX) {
+            let digests = some.iter().map(digest).collect();
+            let call = restore_calls::find_damaged(self.target.address.clone(), digests);
+            let found = self.target.call(call)?;
+            damaged.extend(
+                some.iter()
+                    .copied()
+                    .filter(|of| found.contains(&digest(of))),
+            );
+        }
+        Ok(damaged)
+    }
+
+    /// Returns true if the message is readable afterwards or, in a dry run, is in the backup.
+    fn repair(&self, mailbox: &PastMailbox, message: &PastMessage) -> Result<bool, RestoreError> {
+        let mut batch = MessageBatch::for_repair(&self.target.address);
+        self.state
+            .visit_stored(mailbox.info.status.id, &[message], &mut |_, stored| {
+                if let Some(stored) = stored {
+                    batch.push(message.entry.uid, stored);
+                }
+                Ok(ControlFlow::Continue(()))
+            })?;
+        if batch.is_empty() || self.restore.dry_run {
+            return Ok(!batch.is_empty());
+        }
+        batch.encode()?.send(self.target.server)?;
+        Ok(self.find_damaged(&[message])?.is_empty())
+    }
+}
