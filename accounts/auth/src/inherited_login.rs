@@ -223,9 +223,16 @@ impl InheritedLogin<'_> {
         accepted.await
     }
 
+    /// True if another password may have sessions: a native one, or one that awaits its conversion.
+    fn is_password_change(&self, record: &AccountRecord, known: &Credential) -> bool {
+        let conversions = &self.logins.foreign_passwords.conversions;
+        let is_same = conversions.matches(record.id, known, self.password, &self.logins.cache);
+        known.foreign().is_none() || is_same == Some(false)
+    }
+
     /// Stores the password, in the background if it would have to queue and ends no session.
     async fn store(&self, record: &AccountRecord, known: &Credential) -> Stored {
-        if known.foreign().is_none() || !self.logins.hashing.is_busy() {
+        if self.is_password_change(record, known) || !self.logins.hashing.is_busy() {
             return self.replace_verifier(record, known).await;
         }
         self.logins.foreign_passwords.conversions.add(Conversion {
@@ -243,11 +250,11 @@ impl InheritedLogin<'_> {
         record: &AccountRecord,
         known: &Credential,
     ) -> Stored {
+        let is_change = self.is_password_change(record, known);
         let verifier = self.native_verifier(record).await;
         let store = async {
             let verifier = inherited_verifier(&verifier?.to_bytes());
-            // The first login makes a verifier native, so only a native one has sessions.
-            if known.foreign().is_none()
+            if is_change
                 && feature_level(self.directory).await? >= Feature::PasswordRenewal.level()
                 && self.logins.foreign_passwords.may_renew(record.id)
             {

@@ -307,6 +307,19 @@ async fn a_pending_conversion_does_not_outlive_a_password_change() {
 }
 
 #[tokio::test]
+async fn a_new_password_ends_the_sessions_of_one_that_awaits_its_conversion() {
+    let (mut site, _occupied) = with_pending_conversion().await;
+    site.services.hashing = BlockingPool::new(1, 0);
+    let before = site.ann().await;
+    let password = Password::prepare(b"second").unwrap();
+    learn_password(&before, &password, None, &site.services, &site.cluster).await;
+    convert_in_an_idle_pool(&site).await;
+    assert!(site.ann().await.credentials[0].version > before.credentials[0].version);
+    assert_eq!(site.log_in(Imap, "second").await, Ok(()));
+    assert_eq!(site.log_in(Imap, "ﬁle").await, Err(Credentials));
+}
+
+#[tokio::test]
 async fn only_memory_hard_hashes_use_the_narrow_pool() {
     let narrow = BlockingPool::new(1, 0);
     let _occupied = occupy(&narrow).await;

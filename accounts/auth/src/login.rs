@@ -574,7 +574,7 @@ impl LoginDriver {
         let record = &self.account.as_ref()?.record;
         let (index, known) = inherited_password(record, self.scope)?;
         let conversions = &logins.foreign_passwords.conversions;
-        if !conversions.contains(record.id, known, check.password(), &logins.cache) {
+        if !conversions.matches(record.id, known, check.password(), &logins.cache)? {
             return None;
         }
         self.known_passwords = vec![index];

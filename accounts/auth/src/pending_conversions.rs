@@ -45,20 +45,18 @@ impl PendingConversions {
         }
     }
 
-    /// True if `password` has been verified against exactly this credential.
-    pub(crate) fn contains(
+    /// Compares `password` with the one that has been verified against exactly this credential, if any.
+    pub(crate) fn matches(
         &self,
         account: AccountId,
         known: &Credential,
         password: &Password,
         cache: &PasswordCache,
-    ) -> bool {
+    ) -> Option<bool> {
         // Comparing keyed digests leaks nothing through timing.
         let digest = |password: &Password| cache.fingerprint(password.as_sent());
-        let pending = self.by_account.lock().get(&account).cloned();
-        pending.is_some_and(|pending| {
-            pending.known == *known && digest(&pending.password) == digest(password)
-        })
+        let pending = self.by_account.lock().get(&account).cloned()?;
+        (pending.known == *known).then(|| digest(&pending.password) == digest(password))
     }
 
     /// Converts the pending passwords, one at a time.
