@@ -10,6 +10,8 @@ x-node: &node
   restart: unless-stopped
   # Time for a node to transfer leadership of its shards and close its sessions.
   stop_grace_period: 2m
+  # A node sizes its caches from this limit. Remove it if the node has the machine to itself.
+  mem_limit: 2g
   # Lets an unprivileged user bind ports below 1024. Docker sets this by default; Podman does not.
   sysctls:
     net.ipv4.ip_unprivileged_port_start: 0

@@ -7,6 +7,7 @@
 //! *Architecture Invariant:* this crate contains no mail logic. It decides which components run,
 //! with which settings and as which user; the other crates do the work.
 
+mod allocator;
 mod cli;
 mod dev;
 mod logging;

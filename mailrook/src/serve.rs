@@ -9,7 +9,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{error, info};
 
 use crate::{
-    logging, process,
+    allocator, logging, process,
     server::{Server, StartOptions},
 };
 
@@ -18,6 +18,10 @@ use crate::{
 /// # Errors
 /// Returns the reason why the server could not start.
 pub fn run(config: Config, config_path: &Path, keep_root: bool) -> Result<(), String> {
+    // A pipe cannot be read a second time.
+    if config_path.is_file() {
+        allocator::fit_to_budget(config.memory.budget_bytes())?;
+    }
     let log = logging::start(config.log.level, config.log.format)?;
     let config_path = std::path::absolute(config_path).map_err(|error| error.to_string())?;
     let start = StartOptions {

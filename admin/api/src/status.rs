@@ -46,6 +46,9 @@ pub struct ServerStatus {
     /// Replicas on any node that are too far behind to catch up from the Raft log.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub catch_ups: Vec<crate::ReplicaCatchUp>,
+    /// Memory budget and use of this node, followed by the other nodes that report them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub memory: Vec<crate::NodeMemory>,
     /// Backup status; `None` if backups are not configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupStatus>,

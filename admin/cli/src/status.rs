@@ -20,6 +20,7 @@ use super::{
     CliError, Context,
     catch_up::catch_up_table,
     cluster::node_table,
+    memory::memory_lines,
     output::{counted, human_bytes, one_line, shard_name, table},
     queue::{missing, one_line_overview},
 };
@@ -165,6 +166,7 @@ fn own(status: &ServerStatus) -> String {
             .map_or("-".to_owned(), human_bytes)
     };
     let attachments = attachments_line(status).unwrap_or_default();
+    let memory = memory_lines(&status.memory);
     let scrub = status.scrub.as_ref().map_or(String::new(), scrub_line);
     let backup = status.backup.as_ref().map_or(String::new(), backup_line);
     let migrations = (status.migrations.as_ref()).map_or(String::new(), migrations_line);
@@ -181,7 +183,7 @@ fn own(status: &ServerStatus) -> String {
         })
         .collect();
     format!(
-        "{}store: {groups} groups, log {}, free disk {}\n{attachments}{scrub}{backup}{migrations}{sync}{certificates}{level}program: mailrook {}, process {}, up {uptime}",
+        "{}store: {groups} groups, log {}, free disk {}\n{attachments}{memory}{scrub}{backup}{migrations}{sync}{certificates}{level}program: mailrook {}, process {}, up {uptime}",
         status.queue.as_ref().map_or(String::new(), queue_lines),
         number("log_bytes"),
         number("disk_free_bytes"),

@@ -129,6 +129,7 @@ pub(super) fn status() -> ServerStatus {
         cluster: None,
         cluster_unreached: None,
         catch_ups: Vec::new(),
+        memory: Vec::new(),
         backup: None,
         scrub: None,
         migrations: None,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::join_all;
-use mailrook_admin_api::{Finding, ReplicaCatchUp, ServerStatus, Severity, Subsystem};
+use mailrook_admin_api::{Finding, NodeMemory, ReplicaCatchUp, ServerStatus, Severity, Subsystem};
 use mailrook_admin_cluster::LocalNode;
 use mailrook_config::Config;
 use mailrook_control::{PeerCallError, PeerService, call_peer};
@@ -35,6 +35,9 @@ pub struct HealthReport {
     /// Replicas on the reporting node that are catching up.
     #[serde(default)]
     pub catch_ups: Vec<ReplicaCatchUp>,
+    /// Memory budget and use of the reporting node.
+    #[serde(default)]
+    pub memory: Option<NodeMemory>,
     /// Names of the nodes that the reporting node cannot connect to and considers down, with the
     /// address tried.
     #[serde(default)]
@@ -47,6 +50,7 @@ impl HealthReport {
         HealthReport {
             problems: mailrook_doctor::problems(local),
             catch_ups: local.catch_ups.clone(),
+            memory: local.memory.first().cloned(),
             settings: settings::digests(config),
             unreached: BTreeMap::new(),
         }

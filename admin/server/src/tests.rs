@@ -71,6 +71,7 @@ fn status(not_ready_because: Vec<String>) -> ServerStatus {
         cluster: None,
         cluster_unreached: None,
         catch_ups: Vec::new(),
+        memory: Vec::new(),
         backup: None,
         scrub: None,
         migrations: None,

@@ -121,10 +121,11 @@ fn nearest(path: &Path) -> Option<&Path> {
 
 /// Entries that the server creates next to its store, or that a file system or `useradd` leaves in
 /// a new directory.
-const KNOWN: [&str; 6] = [
+const KNOWN: [&str; 7] = [
     "admin.sock",
     "admin.token",
     "cluster",
+    "crashes",
     "lost+found",
     "spool",
     "store",
@@ -160,7 +161,7 @@ fn disk(config: &Config) -> DiskSpace {
         // If free space is unknown, assume there is enough; errors surface when the server writes.
         free_bytes: statvfs(folder)
             .map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize)),
-        needed_bytes: config.store.disk_reserve.0.saturating_add(ROOM_BYTES),
+        needed_bytes: config.store.disk_reserve_min().0.saturating_add(ROOM_BYTES),
     }
 }
 

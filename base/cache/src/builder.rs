@@ -38,6 +38,12 @@ impl<K: 'static, V: 'static> CacheBuilder<K, V> {
         self
     }
 
+    /// Admits an entry that outweighs the capacity, up to `max_weight`. It evicts all others.
+    pub fn max_entry_weight(mut self, max_weight: u64) -> Self {
+        self.settings.max_entry_weight = max_weight;
+        self
+    }
+
     /// Sets the function that weighs an entry when it is inserted. The default weight is 1.
     pub fn weigher(mut self, weigher: impl Fn(&K, &V) -> u32 + Send + Sync + 'static) -> Self {
         self.settings.weigher = Some(Box::new(move |key, value| {

@@ -20,6 +20,7 @@ type ValueTtl = Box<dyn Fn(&dyn Any) -> Duration + Send + Sync>;
 #[derive(Default)]
 pub(crate) struct Settings {
     pub max_capacity: Option<u64>,
+    pub max_entry_weight: u64,
     pub weigher: Option<Weigher>,
     pub eviction_policy: EvictionPolicy,
     pub time_to_live: Option<Duration>,
@@ -56,7 +57,15 @@ pub(crate) fn build(settings: Settings) -> Arc<dyn ErasedCache> {
         builder = builder.max_capacity(max_capacity);
     }
     if let Some(weigher) = settings.weigher {
-        builder = builder.weigher(move |key: &Key, value: &Value| weigher(&**key, &**value));
+        let capacity = u32::try_from(settings.max_capacity.unwrap_or(u64::MAX)).unwrap_or(u32::MAX);
+        let max_entry_weight = settings.max_entry_weight;
+        builder =
+            builder.weigher(
+                move |key: &Key, value: &Value| match weigher(&**key, &**value) {
+                    weight if u64::from(weight) <= max_entry_weight => weight.min(capacity),
+                    weight => weight,
+                },
+            );
     }
     if let Some(duration) = settings.time_to_live {
         builder = builder.time_to_live(duration);

@@ -5,6 +5,21 @@ use crate::{Cache, EvictionPolicy};
 const HOUR: Duration = Duration::from_secs(3_600);
 
 #[test]
+fn oversized_entry_has_the_cache_to_itself() {
+    let cache = Cache::builder()
+        .max_capacity(10)
+        .max_entry_weight(100)
+        .weigher(|_: &u32, weight: &u32| *weight)
+        .eviction_policy(EvictionPolicy::Lru)
+        .build();
+    for (weight, kept) in [(5, 5), (100, 100), (101, 100), (6, 6)] {
+        cache.insert(weight, weight);
+        cache.run_pending_tasks();
+        assert_eq!(cache.values(), [kept]);
+    }
+}
+
+#[test]
 fn a_borrowed_key_finds_only_its_entry() {
     let cache = Cache::new(10);
     let key = |number: u32| ("inbox".to_owned(), number);

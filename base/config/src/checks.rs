@@ -41,6 +41,8 @@ pub fn warnings(config: &Config) -> Vec<String> {
         doubts.push(text.to_owned());
     }
     doubts.extend(trusted_strangers(config));
+    let memory = config.memory_warning();
+    doubts.extend(memory.map(|(found, remedy)| format!("{found}; {remedy}")));
     doubts
 }
 

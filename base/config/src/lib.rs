@@ -8,8 +8,9 @@
 //! - `value` parses sizes, durations and addresses.
 //! - `checks` detects conflicts between settings.
 //!
-//! *Architecture Invariant:* this crate depends on no server. It starts nothing and opens only the
-//! configuration file. Its values are fully validated, so callers do not check them again.
+//! *Architecture Invariant:* this crate depends on no server. It starts nothing, and reads only the
+//! configuration file and the system's name and memory limit. Its values are fully validated, so
+//! callers do not check them again.
 
 mod acme;
 mod admin;
@@ -27,6 +28,7 @@ mod ldap;
 mod listen;
 mod log;
 mod mail_access;
+mod memory;
 mod oauth;
 mod outgoing;
 mod reader;
@@ -71,6 +73,7 @@ pub use ldap::{LdapConfig, LdapPreset, LdapUrl};
 pub use listen::{CertificateConfig, ListenConfig, TlsConfig};
 pub use log::{LogConfig, LogFormat, LogLevel};
 pub use mail_access::{ImapConfig, Pop3Config};
+pub use memory::MemoryConfig;
 pub use oauth::{
     IntrospectionConfig, JwksConfig, JwksSourceConfig, OauthConfig, TokenVerificationConfig,
     WebmailSignOnConfig,
@@ -88,7 +91,7 @@ pub use sieve::{SieveConfig, parse_time_zone};
 pub use smtp::{BareNewlineConfig, SmtpConfig};
 pub use store::{ClusterConfig, StoreConfig};
 pub use submission::{AuthorPolicyConfig, SubmissionConfig};
-pub use value::{ByteSize, ListenAddress, TimeSpan};
+pub use value::{AutoSize, ByteSize, ListenAddress, TimeSpan};
 pub use web::{MtaStsConfig, WebConfig};
 
 /// Example configuration with all keys, their defaults and comments.
@@ -163,6 +166,8 @@ pub struct Config {
     pub web: WebConfig,
     /// Connection limits.
     pub connections: ConnectionsConfig,
+    /// Memory budget.
+    pub memory: MemoryConfig,
     /// Settings of the store.
     pub store: StoreConfig,
     /// Cluster networking and node identity.
@@ -294,6 +299,7 @@ impl Config {
         self.login.reload(&new.login);
         self.web.reload(&new.web);
         self.connections.reload(&new.connections);
+        self.memory.reload(&new.memory);
         self.store.reload(&new.store);
         self.cluster.reload(&new.cluster);
         self.backup.reload(&new.backup);
@@ -354,6 +360,7 @@ fn declared_tables() -> Vec<SettingTable> {
         oauth::OauthKeys::table(),
         WebmailSignOnConfig::table(),
         ConnectionsConfig::table(),
+        MemoryConfig::table(),
         StoreConfig::table(),
         WebConfig::table(),
         ClusterConfig::table(),
@@ -387,13 +394,20 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
         true => vec![NodeRole::Store],
         false => NodeRole::ALL.to_vec(),
     });
+    let memory = MemoryConfig::read(&root.table("memory"));
+    let budget = memory.budget_bytes();
+    let smtp_config = SmtpConfig::read(&smtp, &bounds, budget);
+    let imap_config = ImapConfig::read(&imap, budget);
+    let size_max = smtp_config
+        .message_size_max
+        .max(imap_config.append_size_max);
     let mut config = Config {
         user,
         listen: ListenConfig::read(&listen, &roles, acme.is_some()),
         roles,
         tls: listen::read_tls(&root.table("tls")),
         acme,
-        smtp: SmtpConfig::read(&smtp, &bounds),
+        smtp: smtp_config,
         submission: SubmissionConfig::read(&root.table("submission")),
         filter: filter::read(&root.table("filter")),
         sieve: SieveConfig::read(&root.table("sieve")),
@@ -404,14 +418,15 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
         rewrite: rewrite::read(root),
         relay: relay::read(root),
         local: LocalMailConfig::read(&root.table("local"), &data_dir),
-        imap: ImapConfig::read(&imap),
+        imap: imap_config,
         pop3: Pop3Config::read(&root.table("pop3")),
         login: LoginConfig::read(&login, &bounds),
         ldap: ldap::read(&root.table("ldap")),
         oauth: oauth::read(&root.table("oauth")),
-        web: WebConfig::read(&root.table("web")),
+        web: WebConfig::read(&root.table("web"), memory::message_share(budget, size_max)),
         connections: bounds,
-        store: StoreConfig::read(&root.table("store")),
+        memory,
+        store: StoreConfig::read(&root.table("store"), budget),
         cluster: node,
         backup: backup::read(&root.table("backup")),
         log: LogConfig::read(&root.table("log")),

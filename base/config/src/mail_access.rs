@@ -1,26 +1,31 @@
 //! Tables `[imap]` and `[pop3]`.
 
+use mailrook_sizing::MemoryShare;
 use serde::Serialize;
 
 use super::{
     HiddenExtension,
     declaration::{defaults, settings},
+    memory::message_share,
     value::{ByteSize, TimeSpan, single_line, size, span, string_list},
 };
 
 settings! {
     /// Settings of IMAP.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-    pub struct ImapConfig for Plain("imap") {
+    pub struct ImapConfig(budget: u64) for Plain("imap") {
         /// Maximum size of a message that a client can APPEND.
         append_size_max: ByteSize = "50MB", size("64KB", "1GB"), agree(Proxy);
-        // Room for ten messages of the maximum size, or 100,000 typical ones.
         /// Memory for messages being appended, shared by all sessions; when it is used up, further
         /// APPEND commands wait. Must be at least twice `append_size_max` plus 1.1 MB.
-        memory_max: ByteSize = "512MiB", size("64MB", "1TB");
+        memory_max: ByteSize, size("64MB", "1TB"),
+            default_is("the pool for messages in transit"), example("512MiB")
+            => |_| message_share(budget, append_size_max);
         /// Memory for message bodies that IMAP and POP3 clients read more than once. `"0B"`
         /// disables this cache.
-        body_cache: ByteSize = "128MiB", size("0B", "1TiB");
+        body_cache: ByteSize, size("0B", "1TiB"),
+            default_is("a share of `memory.budget`"), example("128MiB")
+            => |_| ByteSize(MemoryShare::Bodies.of(budget));
         /// Inactivity timeout. RFC 9051 §5.4 requires at least 30 minutes.
         idle_timeout: TimeSpan = "30m", span("30m", "1d");
         /// One-line description of the server that mail clients can display (the annotation
@@ -37,7 +42,7 @@ settings! {
 
 impl Default for ImapConfig {
     fn default() -> ImapConfig {
-        defaults(ImapConfig::read)
+        defaults(|section| ImapConfig::read(section, u64::MAX))
     }
 }
 

@@ -6,14 +6,16 @@ use serde::Serialize;
 use super::{
     ConnectionsConfig, HiddenExtension,
     declaration::{defaults, settings},
+    memory::message_share,
     value::{ByteSize, choice, number, size, string_list},
 };
 
 settings! {
     /// Limits of SMTP and LMTP.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-    pub struct SmtpConfig(connections: &ConnectionsConfig) for Plain("smtp") {
-        /// Maximum message size. A reload applies a new value only if it fits into `memory_max`.
+    pub struct SmtpConfig(connections: &ConnectionsConfig, budget: u64) for Plain("smtp") {
+        /// Maximum message size. A reload applies a new value only if it fits the memory that
+        /// was set aside at startup.
         message_size_max: ByteSize = "50MB", size("64KB", "1GB"), reloadable, agree(Front);
         // RFC 5321 §4.5.3.1.8: at least 100.
         /// Maximum number of recipients per message.
@@ -30,7 +32,9 @@ settings! {
             reloadable, agree(Front), example(["LIMITS", "CHUNKING for 192.0.2.0/24"]);
         /// Memory for messages being received, shared by all sessions; when it is used up, further
         /// messages wait. Must be at least `message_size_max` plus 1.1 MB.
-        memory_max: ByteSize = "1GB", size("64MB", "1TB");
+        memory_max: ByteSize, size("64MB", "1TB"),
+            default_is("the pool for messages in transit"), example("1GB")
+            => |_| message_share(budget, message_size_max);
         // With the per-address limit as default, a client gains nothing by using several nodes.
         /// Maximum concurrent connections from one client to port 25, cluster-wide; 0 means no
         /// limit. For this and the next two limits, a client is an IPv4 address or an IPv6 /64. A
@@ -50,7 +54,7 @@ settings! {
 
 impl Default for SmtpConfig {
     fn default() -> SmtpConfig {
-        defaults(|section| SmtpConfig::read(section, &ConnectionsConfig::default()))
+        defaults(|section| SmtpConfig::read(section, &ConnectionsConfig::default(), u64::MAX))
     }
 }
 

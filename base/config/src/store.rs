@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use mailrook_sizing::MemoryShare;
 use mailrook_types::{Domain, SHARDS_MAX};
 use serde::Serialize;
 
@@ -9,8 +10,8 @@ use super::{
     declaration::settings,
     key_locations,
     value::{
-        ByteSize, ListenAddress, TimeSpan, boolean, listen_addresses, number, rate, size, span,
-        string, string_list,
+        AutoSize, ByteSize, ListenAddress, TimeSpan, auto_size, boolean, listen_addresses, number,
+        rate, size, span, string, string_list,
     },
 };
 
@@ -20,7 +21,7 @@ const CLUSTER_PORT: u16 = 7424;
 settings! {
     /// Settings of the store.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-    pub struct StoreConfig for Plain("store") {
+    pub struct StoreConfig(budget: u64) for Plain("store") {
         /// Creates a store if `data_dir` has none. If `data_dir` is on [a dedicated
         /// disk](../guides/operations/disks.md#a-dedicated-disk), set this to `false` after setup,
         /// so that the server fails to start instead of starting empty when the disk is not
@@ -31,19 +32,26 @@ settings! {
         /// later.
         shards: u64 = 8, number(1, SHARDS_MAX.into()), on_creation;
         /// Size of the read cache.
-        block_cache: ByteSize = "128MiB", size("8MiB", "1TiB");
+        block_cache: ByteSize, size("8MiB", "1TiB"),
+            default_is("a share of `memory.budget`"), example("128MiB")
+            => |_| ByteSize(MemoryShare::BlockCache.of(budget));
         /// Memory for writes that are not yet flushed to tables.
-        write_buffer: ByteSize = "256MiB", size("16MiB", "1TiB");
+        write_buffer: ByteSize, size("16MiB", "1TiB"),
+            default_is("a share of `memory.budget`"), example("256MiB")
+            => |_| ByteSize(MemoryShare::WriteBuffers.of(budget));
         /// Memory for the newest Raft log entries.
-        log_cache: ByteSize = "64MiB", size("1MiB", "1TiB");
+        log_cache: ByteSize, size("1MiB", "1TiB"),
+            default_is("a share of `memory.budget`"), example("64MiB")
+            => |_| ByteSize(MemoryShare::LogCache.of(budget));
         /// Size of the Raft log on disk above which its oldest files are deleted.
         log_max: ByteSize = "1GiB", size("64MiB", "100TiB");
         /// Maximum bytes per second that this node sends and receives for new or long-absent
         /// replicas that are [catching up](../guides/cluster/nodes.md#catching-up).
         catch_up_rate_max: ByteSize = "64MiB", rate("1MiB", "1TiB");
         /// Free disk space below which no new data is accepted, and mail is
-        /// [deferred](../guides/operations/disks.md#when-the-disk-is-full).
-        disk_reserve: ByteSize = "512MiB", size("0B", "100TiB");
+        /// [deferred](../guides/operations/disks.md#when-the-disk-is-full). `"auto"` follows the
+        /// size of the disk, and is at least 512 MiB.
+        disk_reserve: AutoSize = "auto", auto_size("0B", "100TiB");
         /// Maximum bytes per second that [garbage
         /// collection](../guides/operations/disks.md#deleted-mail) writes.
         gc_rate_max: ByteSize = "32MiB", rate("1MiB", "1TiB");
@@ -58,6 +66,17 @@ settings! {
         // 12 TB within the default interval.
         /// Maximum bytes per second that the scrub reads on this node. `"0B"` means no limit.
         scrub_rate_max: ByteSize = "10MB", rate("0B", "1TiB");
+    }
+}
+
+impl StoreConfig {
+    /// The fixed disk reserve, or the size from which the automatic one grows.
+    pub fn disk_reserve_min(&self) -> ByteSize {
+        match self.disk_reserve {
+            // The fixed default of 0.3.0. With more, an upgrade could make a disk count as full.
+            AutoSize::Auto => ByteSize(512 << 20),
+            AutoSize::Fixed(size) => size,
+        }
     }
 }
 

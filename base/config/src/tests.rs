@@ -453,7 +453,7 @@ fn what_cannot_work_together_is_named() {
             "",
         ),
         (
-            "[smtp]\nmessage_size_max = \"1GB\"",
+            "[smtp]\nmessage_size_max = \"1GB\"\nmemory_max = \"1GB\"",
             "F:6: smtp.message_size_max: messages of 1GB do not fit in smtp.memory_max = \"1GB\": \
              set memory_max = \"1002MB\" or more, or message_size_max = \"998MB\" or less",
         ),

@@ -13,8 +13,17 @@ use super::{
 };
 
 /// Size in bytes, written as `"50MB"` or `"64KiB"`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ByteSize(pub u64);
+
+/// Size that can be left to the server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AutoSize {
+    /// `"auto"`: the size follows the machine.
+    Auto,
+    /// Explicit size.
+    Fixed(ByteSize),
+}
 
 /// Duration, written as `"5m"` or `"1h30m"`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -181,6 +190,15 @@ impl fmt::Display for ByteSize {
     }
 }
 
+impl fmt::Display for AutoSize {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            AutoSize::Auto => f.write_str("auto"),
+            AutoSize::Fixed(size) => size.fmt(f),
+        }
+    }
+}
+
 impl TimeSpan {
     /// Reads `5m`, `1h30m`, `500ms`.
     pub fn parse(text: &str) -> Result<TimeSpan, String> {
@@ -294,7 +312,7 @@ macro_rules! serialize_as_text {
     )*};
 }
 
-serialize_as_text!(ByteSize, TimeSpan, ListenAddress);
+serialize_as_text!(AutoSize, ByteSize, TimeSpan, ListenAddress);
 
 /// Reads a string.
 pub fn string(value: &TomlValue<'_, '_>) -> Result<String, String> {
@@ -396,6 +414,18 @@ pub fn number(min: u64, max: u64) -> Bounded<u64> {
 /// Reads a size within limits.
 pub fn size(min: &'static str, max: &'static str) -> Bounded<ByteSize> {
     bounded_size(ByteSize::parse, min, max)
+}
+
+/// Reads `"auto"`, or a size from `min` to `max`.
+pub fn auto_size(min: &'static str, max: &'static str) -> Bounded<AutoSize> {
+    let fixed = size(min, max);
+    Bounded::new(
+        format!("`\"auto\"`, or {min} to {max}"),
+        move |value| match value.value.as_str() {
+            Some(text) if text.eq_ignore_ascii_case("auto") => Ok(AutoSize::Auto),
+            _ => fixed.parse(value).map(AutoSize::Fixed),
+        },
+    )
 }
 
 /// Reads bytes per second, from `min` to `max`.

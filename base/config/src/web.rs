@@ -1,6 +1,7 @@
 //! Table `[web]`: mail client autoconfiguration, MTA-STS policies and the directory lookup, served
 //! over HTTPS.
 
+use mailrook_sizing::MemoryShare;
 use mailrook_types::Domain;
 use serde::Serialize;
 
@@ -13,7 +14,7 @@ settings! {
     /// [Mail client autoconfiguration](../guides/accounts/mail-clients.md) and MTA-STS policies,
     /// served on `listen.https`.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-    pub struct WebConfig for Plain("web") {
+    pub struct WebConfig(pool: ByteSize) for Plain("web") {
         /// Host name that mail clients connect to, such as one that resolves to all nodes.
         #[serde(skip_serializing_if = "Option::is_none")]
         mail_host: Option<Domain>, parsed_string(hostname), reloadable, agree(Web),
@@ -28,13 +29,15 @@ settings! {
         // A user's share holds eight requests of the maximum size, and two at the minimum.
         /// [Memory for JMAP requests and responses](../reference/jmap.md#memory) in transit, of
         /// which one user may use an eighth; when it is used up, clients are told to retry.
-        memory_max: ByteSize = "640MB", size("160MB", "1TB");
+        memory_max: ByteSize, size("160MB", "1TB"),
+            default_is("the pool for messages in transit"), example("640MB")
+            => |_| pool;
     }
 }
 
 impl Default for WebConfig {
     fn default() -> WebConfig {
-        defaults(WebConfig::read)
+        defaults(|section| WebConfig::read(section, ByteSize(MemoryShare::Messages.bytes())))
     }
 }
 

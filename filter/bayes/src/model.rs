@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use mailrook_cache::Cache;
 use mailrook_filter_tokens::MessageTokens;
+use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::{AccountId, BlobHash, TrainingLabel};
 
@@ -13,10 +14,6 @@ use crate::{
     scope::ModelScope,
     training::TrainingSample,
 };
-
-/// Memory limit for cached user models: 40 of the largest, or thousands of typical ones. The site
-/// model takes 11 MiB for 900,000 tokens, and 22 MiB while its journal adds more.
-const USERS_BYTES_MAX: u64 = 32 << 20;
 
 /// Cache weight of an empty user model, in bytes.
 const USER_BYTES_MIN: usize = 512;
@@ -53,7 +50,7 @@ impl JunkClassifier {
             shared,
             users: Cache::builder()
                 .weigher(weight)
-                .max_capacity(USERS_BYTES_MAX)
+                .max_capacity(MemoryShare::BayesModels.bytes())
                 .build(),
         })
     }

@@ -18,6 +18,7 @@ use std::{
 
 use futures::future::try_join_all;
 use mailrook_cache::Cache;
+use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{
     SharedTables, StoreError,
     shared_state::{Change, Codec, Table},
@@ -42,8 +43,8 @@ pub const CACHE_LIFETIME: Duration = Duration::from_secs(60);
 /// Timeout for a reputation lookup, after which the message is scored without it.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Capacity of the cache: about 25 MB.
-const CACHED_SUBJECTS_MAX: u64 = 100_000;
+/// Estimated memory of a cache entry.
+const CACHED_SUBJECT_BYTES: u64 = 256;
 
 /// Maximum number of domains and networks with unflushed counts; further ones are not counted. A
 /// front end sees at most a few thousand per second.
@@ -120,7 +121,7 @@ impl ReputationStore {
         Arc::new(ReputationStore {
             shared,
             known: Cache::builder()
-                .max_capacity(CACHED_SUBJECTS_MAX)
+                .max_capacity(MemoryShare::Reputation.bytes() / CACHED_SUBJECT_BYTES)
                 .time_to_live(CACHE_LIFETIME)
                 .build(),
             pending: Mutex::default(),

@@ -16,6 +16,7 @@ use mailrook_cache::{Cache, EvictionPolicy};
 use mailrook_filter_api::count;
 use mailrook_net::BlockingPool;
 use mailrook_sieve_store::SieveStore;
+use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{
     AccountDirectory, DeliveryRequest, MailboxRecipient, Mailstore, OperationTracker, StoreError,
     namespaces::NamespaceCache,
@@ -50,8 +51,8 @@ const HEAVY_QUEUE_MAX: usize = 256;
 /// group.
 const EDITED_BYTES_MAX: u64 = 256 << 20;
 
-/// Maximum tracking IDs that this process caches: about 25 MB.
-const GUESSES_MAX: u64 = 100_000;
+/// Estimated memory of a cached tracking ID.
+const GUESS_BYTES: u64 = 256;
 
 /// Time for which a failed site or domain script is reported as a problem, unless the scripts
 /// change.
@@ -155,9 +156,9 @@ impl SieveDelivery {
             heavy_accounts: AccountLocks::default(),
             // Half the cores stay free for other mail.
             heavy_pool: BlockingPool::new(cores / 2, HEAVY_QUEUE_MAX),
-            edited_bytes_max: EDITED_BYTES_MAX,
+            edited_bytes_max: EDITED_BYTES_MAX.min(MemoryShare::Messages.bytes() / 2),
             guesses: Cache::builder()
-                .max_capacity(GUESSES_MAX)
+                .max_capacity(MemoryShare::SieveTracking.bytes() / GUESS_BYTES)
                 .eviction_policy(EvictionPolicy::Lru)
                 .build(),
             shared_failure: Mutex::default(),

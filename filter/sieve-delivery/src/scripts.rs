@@ -12,14 +12,15 @@ use mailrook_sieve_store::{
     AFTER, BEFORE, Forwarding, SieveError, SieveSnapshot, SieveStore, forwarding_script,
     vacation_script,
 };
+use mailrook_sizing::MemoryShare;
 use mailrook_store_api::StoreError;
 use mailrook_types::{AccountId, Domain};
 use tokio::{sync::Mutex, task::spawn_blocking};
 
 use crate::account_locks::AccountLocks;
 
-/// Size of each cache, for account scripts and for shared ones: thousands of typical scripts.
-const CACHE_BYTES_MAX: u64 = 128 << 20;
+/// Number of caches: one for account scripts, and one for shared ones.
+const CACHES: u64 = 2;
 
 /// Estimated memory of a cache entry apart from its scripts.
 const ENTRY_OVERHEAD_BYTES: usize = 512;
@@ -345,7 +346,8 @@ async fn compile_off_thread(
 
 fn new_cache<K: std::hash::Hash + Eq + Send + Sync + 'static>() -> Cache<K, Arc<ScriptSet>> {
     Cache::builder()
-        .max_capacity(CACHE_BYTES_MAX)
+        .max_capacity(MemoryShare::SieveScripts.bytes() / CACHES)
+        .max_entry_weight(MemoryShare::SieveScripts.entry_bytes_max())
         .eviction_policy(EvictionPolicy::Lru)
         .weigher(|_, set: &Arc<ScriptSet>| u32::try_from(set.memory_bytes()).unwrap_or(u32::MAX))
         .build()

@@ -8,14 +8,11 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_cache::Cache;
+use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{Mailstore, StoreError, shard::MailboxStatus};
 use mailrook_types::{AccountId, MailboxId, ModSeq, Uid, UidSet};
 
 use crate::sequence_map::SequenceMap;
-
-/// Maximum total memory of cached sequence maps: a few hundred mailboxes of a million messages
-/// each.
-const CACHE_LEN_MAX: u64 = 32 << 20;
 
 /// Idle time after which a sequence map is evicted from the cache.
 const CACHE_IDLE: Duration = Duration::from_secs(30 * 60);
@@ -44,7 +41,9 @@ impl Default for SequenceMapCache {
         let len = |_: &_, cached: &Arc<CachedMap>| {
             u32::try_from(cached.map.memory_bytes()).unwrap_or(u32::MAX)
         };
-        let cache = Cache::builder().max_capacity(CACHE_LEN_MAX).weigher(len);
+        let cache = Cache::builder()
+            .max_capacity(MemoryShare::ImapSequenceMaps.bytes())
+            .weigher(len);
         SequenceMapCache(cache.time_to_idle(CACHE_IDLE).build())
     }
 }

@@ -94,6 +94,7 @@ impl EarlyListeners {
             cluster: None,
             cluster_unreached: None,
             catch_ups: Vec::new(),
+            memory: Vec::new(),
             backup: None,
             scrub: None,
             migrations: None,

@@ -23,6 +23,7 @@ mod jmap;
 mod jobs;
 mod ldap;
 mod listen;
+mod load_metrics;
 mod logins;
 mod oauth;
 mod oauth_health;
@@ -43,7 +44,7 @@ mod store;
 mod tests;
 mod web;
 
-use std::{net::SocketAddr, path::PathBuf, sync::Arc};
+use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use axum::Router;
 use bootstrap::Bootstrap;
@@ -51,6 +52,7 @@ use mailrook_admin_server::RequestHandler;
 use mailrook_auth::BrowserLogins;
 use mailrook_cluster::FaultInjection;
 use mailrook_config::Config;
+use mailrook_health::CrashRecord;
 use mailrook_store_api::meta::FeatureLevels;
 use mailrook_supervisor::{ShutdownSignal, ShutdownTrigger, Supervisor};
 use mailrook_trace::Recorder;
@@ -66,6 +68,9 @@ pub use oauth::sign_on_client;
 pub use running_server::RunningServer;
 pub use start_error::StartError;
 pub use store::member;
+
+/// Time to wait at the end of a shutdown until it is recorded as clean.
+const RECORD_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Options for starting a server.
 pub struct StartOptions {
@@ -94,6 +99,7 @@ pub struct Server {
     /// Listeners and background jobs.
     jobs: Supervisor,
     stop_requested: ShutdownSignal,
+    crash_record: CrashRecord,
 }
 
 impl Server {
@@ -102,6 +108,7 @@ impl Server {
     /// # Errors
     /// Returns a description of the problem, with a remedy.
     pub async fn start(options: StartOptions) -> Result<Server, StartError> {
+        mailrook_sizing::install_budget(options.config.memory.budget_bytes());
         for warning in options.config.warnings() {
             warn!("{warning}");
         }
@@ -148,6 +155,7 @@ impl Server {
             recorder: services.recorder,
             jobs,
             stop_requested: bootstrap.stop_requested,
+            crash_record: bootstrap.crash_record,
         })
     }
 
@@ -172,7 +180,7 @@ impl Server {
     }
 
     /// Configured time for which [`Server::stop`] may wait for clients.
-    pub fn drain_time(&self) -> std::time::Duration {
+    pub fn drain_time(&self) -> Duration {
         let config = self.running.config.read();
         config.cluster.stop_pause.0 + config.connections.drain_timeout.0
     }
@@ -185,8 +193,12 @@ impl Server {
             outgoing,
             recorder,
             jobs,
+            crash_record,
             ..
         } = self;
+        // First, because a kill during a slow shutdown is no crash. A hung disk must not delay the
+        // transfer of leaderships.
+        let stop_recorded = tokio::task::spawn_blocking(|| crash_record.record_stop());
         running.announce_stopping();
         let store = running.store.read().clone();
         if let Some(store) = &store {
@@ -214,6 +226,7 @@ impl Server {
             search_dump::save(&store, &dir).await;
             store.close().await;
         }
+        let _ = tokio::time::timeout(RECORD_STOP_TIMEOUT, stop_recorded).await;
         info!("stopped");
     }
 }

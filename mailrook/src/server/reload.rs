@@ -4,7 +4,7 @@
 use mailrook_admin_api::ReloadResult;
 use mailrook_config::{Config, TakesEffect};
 use mailrook_health::log_expiring_certificates;
-use mailrook_types::message_memory::smtp_memory_min;
+use mailrook_types::message_memory::{pool_memory_min, smtp_memory_min};
 use serde_json::Value;
 use tracing::info;
 
@@ -91,7 +91,10 @@ fn in_force(old: &Config, new: &Config, certificates: bool) -> Config {
         merged.tls = new.tls.clone();
     }
     merged.reload(new);
-    if smtp_memory_min(new.smtp.message_size_max.0) > old.smtp.memory_max.0 {
+    let size_max = new.smtp.message_size_max.0;
+    if smtp_memory_min(size_max) > old.smtp.memory_max.0
+        || pool_memory_min(size_max) > old.message_memory().0
+    {
         merged.smtp.message_size_max = old.smtp.message_size_max;
     }
     merged
@@ -207,6 +210,18 @@ mod tests {
         let restarted = config("[smtp]\nmemory_max = \"1GB\"\n");
         let larger = in_force(&restarted, &new, true).smtp.message_size_max;
         assert_eq!(larger, new.smtp.message_size_max);
+    }
+
+    #[test]
+    fn size_limit_is_reloaded_only_within_the_derived_pool() {
+        let small = |size: &str| {
+            config(&format!(
+                "[memory]\nbudget = '320MiB'\n[smtp]\nmessage_size_max = '{size}'"
+            ))
+        };
+        let old = small("50MB");
+        assert_eq!(in_force(&old, &small("10MB"), true), small("10MB"));
+        assert_eq!(in_force(&old, &small("150MB"), true), old);
     }
 
     /// Each key of the example is either reloadable, or marked "(restart)", by itself or by its

@@ -26,6 +26,7 @@ use mailrook_admin_server::{
     PublicSite, ServerHost, SessionHost,
 };
 use mailrook_backup_service::BackupService;
+use mailrook_budget::PoolUsage;
 use mailrook_cluster::{GroupStatus, NodeStatus, RaftRole};
 use mailrook_config::{Config, MailRouteDomain, RewriteScope};
 use mailrook_control::{AccountMoveMetrics, PAUSE_BUCKETS_MS};
@@ -42,6 +43,7 @@ use mailrook_sender::{DsnGenerator, ReturnPaths};
 use mailrook_sendmail::SpoolHealth;
 use mailrook_sieve_delivery::SieveDelivery;
 use mailrook_smtp_server::DomainSigners;
+use mailrook_store_api::Mailstore as _;
 use mailrook_store_client::StoreClient;
 use mailrook_types::{AddressPattern, Domain, ShardId, Timestamp};
 use murder_proxy::{ClientDrain, MailAccessProtocol, StallLog};
@@ -102,6 +104,7 @@ pub struct RunningServer {
     pub(super) foreign_passwords: Arc<mailrook_auth::ForeignPasswords>,
     /// Service that scrubs this node's replicas to detect corruption.
     pub(super) scrub: Arc<ScrubService>,
+    pub(super) crashes: mailrook_health::Crashes,
     pub(super) stopping: AtomicBool,
     /// Set while this node is degraded, and another can take its clients.
     pub(super) sheds_clients: AtomicBool,
@@ -166,6 +169,12 @@ impl RunningServer {
     pub(super) fn node_status(&self) -> Option<NodeStatus> {
         let store = self.store.read().clone()?;
         Some(store.node.status())
+    }
+
+    /// Use of the pool for messages in transit; `None` once the store is closed.
+    pub(super) fn pool_usage(&self) -> Option<PoolUsage> {
+        let store = self.store.read().clone()?;
+        Some(store.client.memory_pool().usage())
     }
 
     /// Adds all metrics that are known without a request to another node.
@@ -234,8 +243,13 @@ impl RunningServer {
         }
         super::ldap::add_login_metrics(page, &self.foreign_passwords);
         self.scrub.add_metrics(page);
+        if let Some(pool) = self.pool_usage() {
+            mailrook_health::add_memory_metrics(page, &self.config.read(), &pool);
+        }
+        self.crashes.add_metrics(page);
         if let Some(store) = self.store.read().clone() {
             RunningServer::add_store(page, &store.node.status());
+            super::load_metrics::add_load_metrics(page, &store.node.load());
             mailrook_health::add_latency_metrics(page, &store.local());
             self.add_caches(page, &store);
             let changes = store.client.leader_changes().into_iter();

@@ -17,7 +17,7 @@ use mailrook_backup_service::Replicas;
 use mailrook_cluster::{
     ConsensusGroup, DamagedNode, FaultInjection, Node, NodeOpenError, NodeOptions,
 };
-use mailrook_config::{ByteSize, Config};
+use mailrook_config::{AutoSize, ByteSize, Config};
 use mailrook_control::{
     AccountMoveMetrics, ControlService, NodeConfig, NodeCredentialStore, PeerAddressRegistry,
     PeerAdmission, RepairService,
@@ -25,7 +25,7 @@ use mailrook_control::{
 use mailrook_health::ObservedDirectory;
 use mailrook_privileges::make_data_dir;
 use mailrook_store_api::{
-    AccountDirectory as _, DirectoryCalls as _, StoreError,
+    AccountDirectory as _, DirectoryCalls as _, Mailstore, StoreError,
     meta::{FeatureLevels, MetaQuery, StorelessNodeRoles, meta_command, meta_query},
 };
 use mailrook_store_client::{
@@ -134,6 +134,7 @@ impl StoreServices {
         config: &Config,
         plant: Option<FaultInjection>,
         levels: FeatureLevels,
+        leader_backoff: Duration,
         starting: &StartupStatus,
     ) -> Result<StoreServices, String> {
         let dir = config.store_dir();
@@ -154,6 +155,7 @@ impl StoreServices {
             dir: &dir,
             plant,
             levels,
+            leader_backoff,
             starting,
         };
         let (links, node) = place.open().await?;
@@ -175,6 +177,7 @@ impl StoreServices {
             },
         };
         let client = StoreClient::new(reach.clone(), random()?, StoreClientOptions::default());
+        client.memory_pool().set_total(config.message_memory().0);
         let deadline = LOOK_MAX;
         let looking = client.sibling(reach, random()?, StoreClientOptions { deadline });
         let member = member(config, levels);
@@ -403,6 +406,7 @@ struct NodeOpenOptions<'a> {
     dir: &'a Path,
     plant: Option<FaultInjection>,
     levels: FeatureLevels,
+    leader_backoff: Duration,
     starting: &'a StartupStatus,
 }
 
@@ -453,11 +457,14 @@ impl NodeOpenOptions<'_> {
             log_cache_bytes: memory(store.log_cache),
             log_bytes_max: store.log_max.0,
             catch_up_bytes_per_second: store.catch_up_rate_max.0,
-            disk_reserve_bytes: store.disk_reserve.0,
+            disk_reserve_bytes: store.disk_reserve_min().0,
+            grows_disk_reserve: store.disk_reserve == AutoSize::Auto
+                && self.config.has_role(NodeRole::Store),
             garbage_bytes_per_second: store.gc_rate_max.0,
             erase_within: store.erase_within.0,
             fault_injection: self.plant,
             is_witness: self.config.cluster.witness,
+            leader_backoff: self.leader_backoff,
             runtime: Some(tokio::runtime::Handle::current()),
             network: links.map(|links| Arc::clone(&links.tls) as _),
             known_nodes: links.map_or_else(Vec::new, |links| links.member_list.other_members()),

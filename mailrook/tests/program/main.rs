@@ -32,6 +32,7 @@ mod incidents;
 mod lifecycle;
 mod load;
 mod mail;
+mod memory_budget;
 mod migrate_config;
 mod monitoring;
 mod package;

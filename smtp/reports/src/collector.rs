@@ -18,8 +18,8 @@ use crate::{
     dmarc::{self, DmarcCounts, DmarcDisposition, PolicyOverride},
     layout::{DueReport, ROWS, ReportLease, ReportTopic},
     settings::{
-        BATCH_BYTES_MAX, BATCH_MAX, COUNTED_BYTES_MAX, DOMAINS_MAX, FLUSH_INTERVAL, RETENTION,
-        ROWS_PER_PAGE_MAX, UNWRITTEN_BYTES_MAX,
+        BATCH_BYTES_MAX, BATCH_MAX, DOMAINS_MAX, FLUSH_INTERVAL, RETENTION, ROWS_PER_PAGE_MAX,
+        counted_bytes_max, unwritten_bytes_max,
     },
 };
 
@@ -99,7 +99,7 @@ impl DmarcResultCollector {
             page.add(published, row, ROWS_PER_PAGE_MAX)
         };
         counted.left_out += u64::from(!added);
-        if counted.bytes >= COUNTED_BYTES_MAX {
+        if counted.bytes >= counted_bytes_max() {
             self.0.flush_needed.notify_one();
         }
     }
@@ -132,7 +132,7 @@ impl DmarcResultCollector {
         waiting.extend(self.take_pages(now));
         let mut bytes: usize = waiting.iter().map(UnwrittenRow::size).sum();
         let mut excess = 0;
-        while bytes > UNWRITTEN_BYTES_MAX
+        while bytes > unwritten_bytes_max()
             && let Some(oldest) = waiting.pop_front()
         {
             bytes -= oldest.size();

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use mailrook_config::ReportsConfig;
 use mailrook_routing::tlsrpt::storage::COMPLETE_AFTER;
+use mailrook_sizing::MemoryShare;
 use mailrook_types::{Address, Domain};
 
 /// Settings for sending DMARC and TLS aggregate reports.
@@ -82,9 +83,11 @@ pub(crate) const RETENTION: Duration = Duration::from_secs(4 * 86_400);
 /// Maximum number of domains counted between two flushes. Each produces one table entry of counts.
 pub(crate) const DOMAINS_MAX: usize = 50_000;
 
-/// Total row size that triggers an early flush: about 100,000 rows of ordinary mail. Rows for
-/// forged mail may take 5 KiB each.
-pub(crate) const COUNTED_BYTES_MAX: usize = 64 << 20;
+/// Total row size that triggers an early flush: up to 50,000 rows of ordinary mail. Rows for
+/// forged mail may take 5 KiB each. It is well below [`unwritten_bytes_max`], so a flush drops nothing.
+pub(crate) fn counted_bytes_max() -> usize {
+    MemoryShare::Reports.as_usize() / 4
+}
 
 /// Maximum number of distinct rows per domain between two flushes. A forger who uses more addresses
 /// still appears in the report.
@@ -116,6 +119,8 @@ pub(crate) const BATCH_BYTES_MAX: usize = 256 << 10;
 /// Maximum number of table changes per store command.
 pub(crate) const BATCH_MAX: usize = 256;
 
-/// Maximum total size of the DMARC counts buffered while the store is unreachable: about 100,000
+/// Maximum total size of the DMARC counts buffered while the store is unreachable: up to 100,000
 /// pages. The oldest are dropped first.
-pub(crate) const UNWRITTEN_BYTES_MAX: usize = 64 << 20;
+pub(crate) fn unwritten_bytes_max() -> usize {
+    MemoryShare::Reports.as_usize() / 2
+}

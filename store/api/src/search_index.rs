@@ -10,14 +10,12 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use futures::future::try_join_all;
 use mailrook_cache::{Cache, EvictionPolicy};
 use mailrook_search::{IndexSegment, SearchSignature, SegmentUids, SignatureSource, TextQuery};
+use mailrook_sizing::MemoryShare;
 use mailrook_types::{AccountId, MailboxId, Uid, UidSet};
 use tokio::{sync::Semaphore, task};
 
 pub use self::dump::SearchIndexDump;
 use crate::{Mailstore, StoreError};
-
-/// Default capacity: 250,000 messages with signatures of 1 KiB.
-const CAPACITY_BYTES: usize = 256 << 20;
 
 /// Idle time after which a segment is evicted. It is long enough for a segment to survive the
 /// night.
@@ -82,7 +80,7 @@ impl SearchIndex {
 
 impl Default for SearchIndex {
     fn default() -> SearchIndex {
-        SearchIndex::new(CAPACITY_BYTES)
+        SearchIndex::new(MemoryShare::SearchIndex.as_usize())
     }
 }
 

@@ -7,6 +7,7 @@ use mailrook_mailbox::{
     QuotaLimit, shard_command,
 };
 use mailrook_meta::{AccountRecord, MetaCommand, meta_query};
+use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{
     StoreError, default_mailboxes,
     quota::{UNLIMITED, effective_limit},
@@ -26,8 +27,8 @@ pub(crate) struct AccountPlacementCache {
     pub(crate) removal_incomplete: Notify,
 }
 
-/// Maximum number of cache entries (about 30 MB). The cache is cleared when it is full.
-const CACHED_MAX: usize = 1 << 20;
+/// Estimated memory of a cache entry. The cache is cleared when it is full.
+const ENTRY_BYTES: usize = 32;
 
 #[derive(Clone, Copy)]
 struct CachedPlacement {
@@ -55,7 +56,7 @@ impl AccountPlacementCache {
             return false;
         }
         let mut shards = self.shards.write();
-        if shards.len() >= CACHED_MAX {
+        if shards.len() >= MemoryShare::Placements.as_usize() / ENTRY_BYTES {
             shards.clear();
         }
         let known = shards.get(&account).copied();

@@ -16,6 +16,7 @@ use futures::FutureExt;
 use mailrook_cluster::{ConsensusGroup, GroupWatch};
 use mailrook_meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply, RecipientResolution};
 use mailrook_metrics::CacheStats;
+use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{AccountDirectory, StoreError, StoreFuture};
 use mailrook_types::{Feature, NodeId, ShardId, calls};
 use tokio::{task::coop::unconstrained, time::Instant};
@@ -30,10 +31,6 @@ const LEASE_USED_PERCENT: u64 = 90;
 
 /// Timeout for a read from a follower, after which the leader is queried.
 const FOLLOWER_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Maximum size of the cache, enough for about 50,000 responses. The cache is cleared when it is
-/// full.
-const CACHE_BYTES_MAX: usize = 32 << 20;
 
 /// Estimated memory overhead of a cache entry, excluding its encoded query and response.
 const ENTRY_OVERHEAD_BYTES: usize = 512;
@@ -177,7 +174,7 @@ impl HeldLease {
             return;
         }
         let bytes = query.len() + answer.encode().len() + ENTRY_OVERHEAD_BYTES;
-        if self.answer_bytes + bytes > CACHE_BYTES_MAX {
+        if self.answer_bytes + bytes > MemoryShare::Directory.as_usize() {
             self.clear_answers();
         }
         if self.answers.insert(query, answer.clone()).is_none() {
@@ -409,6 +406,6 @@ mod tests {
         for number in 0..600_u32 {
             held.cache(number.to_le_bytes().to_vec(), 1, &answer);
         }
-        assert!((1..=CACHE_BYTES_MAX >> 16).contains(&held.answers.len()));
+        assert!((1..=MemoryShare::Directory.as_usize() >> 16).contains(&held.answers.len()));
     }
 }

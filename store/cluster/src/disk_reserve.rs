@@ -11,10 +11,11 @@ use std::{
 };
 
 use mailrook_pacing::Backoff;
+use mailrook_sizing::MemoryShare;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::{CHECKED_ELSEWHERE, GroupError};
+use crate::{CHECKED_ELSEWHERE, GroupError, unfreed_ledger::UnfreedLedger};
 
 /// Provider of free disk space measurements.
 pub trait FreeSpaceSource: Send + Sync + 'static {
@@ -67,11 +68,6 @@ const SMALL_COMMAND_RESERVE_BYTES_MAX: u64 = 512 << 20;
 /// can free space.
 const STARTUP_FREE_BYTES_MIN: u64 = 4 << 20;
 
-/// Memory limit, across all groups, for replicated entries that are not yet on disk. A rejoining
-/// node receives entries as fast as its peers can read them; two full log writes are enough to keep
-/// its disk busy.
-const INCOMING_ENTRIES_KIB_MAX: u32 = 32 << 10;
-
 /// Tracks the most recently sampled free disk space, and the writes that are blocked on a full
 /// disk.
 ///
@@ -86,8 +82,10 @@ pub(crate) struct DiskReserve {
     waiting_writes: AtomicUsize,
     stopped: Mutex<bool>,
     stopping: Condvar,
-    /// Memory budget for replicated entries, with one permit per KiB.
+    /// Memory budget for replicated entries, with one permit per KiB. A rejoining node receives
+    /// entries as fast as its peers can read them.
     incoming_entries: Arc<Semaphore>,
+    pub(crate) unfreed: UnfreedLedger,
 }
 
 /// Marks a write as blocked on disk space until it is dropped.
@@ -128,7 +126,8 @@ impl DiskReserve {
             waiting_writes: AtomicUsize::new(0),
             stopped: Mutex::new(false),
             stopping: Condvar::new(),
-            incoming_entries: Arc::new(Semaphore::new(INCOMING_ENTRIES_KIB_MAX as usize)),
+            unfreed: UnfreedLedger::default(),
+            incoming_entries: Arc::new(Semaphore::new(MemoryShare::RaftReplication.kib() as usize)),
         };
         reserve.sample_free_space()?;
         Ok(reserve)
@@ -231,7 +230,7 @@ impl DiskReserve {
     pub(crate) async fn reserve_entry_memory(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let kib = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX);
         let permit = Arc::clone(&self.incoming_entries)
-            .acquire_many_owned(kib.clamp(1, INCOMING_ENTRIES_KIB_MAX));
+            .acquire_many_owned(kib.clamp(1, MemoryShare::RaftReplication.kib()));
         // The semaphore is never closed.
         permit.await.ok()
     }

@@ -20,7 +20,7 @@ use tokio::time::sleep;
 use crate::{
     layout::NodeHash,
     time_scan::PAGE_ENTRIES_MAX,
-    tracer::{MAIL_BYTES_MAX, REFUSAL_BURST},
+    tracer::{REFUSAL_BURST, mail_bytes_max},
     writer::PENDING_SEGMENTS_MAX,
     *,
 };
@@ -275,7 +275,7 @@ async fn outage_keeps_a_bounded_backlog() {
     settle().await;
     assert!(search(&*tables, &query("s.1")).await.is_err());
     let steps = vec![TraceStep::new("filter", "x".repeat(1_000)); 50];
-    for _ in 0..MAIL_BYTES_MAX / 50_000 {
+    for _ in 0..mail_bytes_max() / 50_000 {
         tracer.record_steps("s.2", steps.clone());
     }
     let [dropped, _] = tracer.counts().dropped;

@@ -9,17 +9,22 @@ use std::{
     },
 };
 
+use mailrook_sizing::MemoryShare;
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 
 use crate::{TraceEvent, TraceStep};
 
-/// Memory for events about accepted mail: some 30,000 messages, which covers a failover at full load.
-pub(crate) const MAIL_BYTES_MAX: usize = 32 << 20;
+/// Memory for events about accepted mail: up to 30,000 messages, which covers a failover at full load.
+pub(crate) fn mail_bytes_max() -> usize {
+    MemoryShare::Trace.as_usize() - refusal_bytes_max()
+}
 
 /// Memory for refusals. It is separate, so that a flood of them displaces nothing else.
-const REFUSAL_BYTES_MAX: usize = 8 << 20;
+fn refusal_bytes_max() -> usize {
+    MemoryShare::Trace.as_usize() / 5
+}
 
 /// Sustained rate at which refusals are recorded. Refusals cost the sender nothing, so only this
 /// rate limits the disk space that they use.
@@ -154,8 +159,8 @@ impl Buffer {
         let at = class as usize;
         let total = self.bytes[at] + bytes;
         let has_room = match class {
-            EventClass::Mail => total <= MAIL_BYTES_MAX,
-            EventClass::Refusal => total <= REFUSAL_BYTES_MAX && self.admit_refusal(),
+            EventClass::Mail => total <= mail_bytes_max(),
+            EventClass::Refusal => total <= refusal_bytes_max() && self.admit_refusal(),
         };
         if has_room {
             self.bytes[at] = total;

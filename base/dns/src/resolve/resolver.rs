@@ -17,6 +17,7 @@ use hickory_proto::{
     op::{DnsRequest, DnsRequestOptions, Message, Query, ResponseCode},
     rr::{Name, RData, Record, RecordType},
 };
+use mailrook_sizing::MemoryShare;
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::time::timeout;
@@ -89,7 +90,7 @@ impl Default for ResolverSettings {
             attempt_timeout: Duration::from_secs(3),
             retries: 2,
             timeout: Duration::from_secs(20),
-            cache_bytes_max: 32 << 20,
+            cache_bytes_max: MemoryShare::Dns.bytes(),
         }
     }
 }

@@ -7,6 +7,7 @@ use std::{num::NonZeroU32, sync::Arc, time::Duration};
 
 use mailrook_cache::Cache;
 use mailrook_imap_proto::pop3::Pop3ResponseCode;
+use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{
     StoreError,
     shard::{AccountOperation, MailboxStatus, Uidl},
@@ -18,9 +19,6 @@ use crate::{MailAccessContext, uid_pages::uid_pages};
 
 /// Number of index entries to read at a time.
 const INDEX_PAGE: u32 = 4_096;
-
-/// Maximum total memory of cached maildrop listings: about eight million messages.
-const CACHE_LEN_MAX: u64 = 64 << 20;
 
 /// Idle time after which a maildrop listing is evicted; longer than typical client polling
 /// intervals.
@@ -70,7 +68,10 @@ impl Default for MaildropCache {
                 + list.uidls.len_bytes();
             u32::try_from(bytes).unwrap_or(u32::MAX)
         };
-        let cache = Cache::builder().max_capacity(CACHE_LEN_MAX).weigher(len);
+        let cache = Cache::builder()
+            .max_capacity(MemoryShare::Pop3Listings.bytes())
+            .max_entry_weight(MemoryShare::Pop3Listings.entry_bytes_max())
+            .weigher(len);
         MaildropCache(cache.time_to_idle(CACHE_IDLE).build())
     }
 }

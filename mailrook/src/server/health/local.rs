@@ -5,8 +5,8 @@ use std::{path::Path, time::Duration};
 use mailrook_admin_api::{Finding, ServerStatus, Severity, Subsystem};
 use mailrook_health::{
     LoginSettings, catch_ups, certificate_infos, failed_orders, failing_catch_up, garbage_problems,
-    job_problem, latency_problem, link_problems, logged_error_problem, missing_ldap_users,
-    refused_ldap_users, repair_problem, stalled_maintenance,
+    job_problem, latency_problem, link_problems, logged_error_problem, memory_problems,
+    missing_ldap_users, node_memory, refused_ldap_users, repair_problem, stalled_maintenance,
 };
 use mailrook_hooks::HookStatus;
 use mailrook_sender::{BackendTransport, RelayDenial};
@@ -16,7 +16,7 @@ use mailrook_supervisor::job_statuses;
 use mailrook_types::Domain;
 
 use crate::{
-    logging,
+    logging, process,
     server::{clock, running_server::RunningServer},
 };
 
@@ -25,16 +25,20 @@ const DROPPED_LINES_REPORTED_FOR: Duration = Duration::from_secs(3_600);
 
 impl RunningServer {
     /// Like [`RunningServer::local_status`], but first clears the recorded failure of a Sieve
-    /// script that has since been changed, and checks the login settings against the directory.
+    /// script that has since been changed, checks the login settings against the directory, and
+    /// looks up the busiest accounts.
     pub(in crate::server) async fn refreshed_local_status(&self) -> ServerStatus {
         if let Some(sieve) = &self.sieve_delivery {
             sieve.forget_outdated_failure().await;
         }
         if let Some(store) = self.local_node() {
             let settings = LoginSettings::of(&self.config.read());
-            (self.health_metrics.logins)
-                .refresh(settings, &store.looking)
-                .await;
+            let (checks, loads) = (&self.health_metrics, store.node.load());
+            futures::join!(
+                checks.logins.refresh(settings, &store.looking),
+                checks.overload.refresh(&loads, &store.looking),
+                checks.unfreed_mail.refresh(&store.node, &store.looking),
+            );
         }
         self.local_status()
     }
@@ -66,6 +70,9 @@ impl RunningServer {
         );
         if let Some(node) = &node {
             problems.extend(garbage_problems(host, &node.garbage));
+            let unfreed = self.local_node().map(|store| store.node.unfreed_mail());
+            let check = &self.health_metrics.unfreed_mail;
+            problems.extend(check.problem(host, unfreed.unwrap_or_default(), node.disk_full));
         }
         let sieve = self.sieve_delivery.as_ref();
         let failure = sieve.and_then(|sieve| sieve.shared_script_failure());
@@ -94,8 +101,11 @@ impl RunningServer {
         problems.extend(self.health_metrics.history.problem(host));
         let (name, jobs) = (self.config.read().cluster.name.clone(), job_statuses());
         problems.extend(jobs.iter().filter_map(|job| job_problem(host, &name, job)));
+        problems.extend(self.crashes.problem(&name));
         if let Some(node) = self.local_node().map(|store| store.node) {
-            problems.extend(latency_problem(&name, &node.health()));
+            let health = node.health();
+            problems.extend(latency_problem(&name, &health));
+            problems.extend(self.health_metrics.overload.problems(&node.load(), &health));
             // The scrub reports the damage of replicas that still serve.
             let log_only = node
                 .repairs()
@@ -103,6 +113,11 @@ impl RunningServer {
                 .filter(|repair| repair.is_log_only);
             problems.extend(log_only.map(|repair| repair_problem(&name, &repair)));
             problems.extend(stalled_maintenance(&name, node.maintenance_stalled_for()));
+        }
+        if let Some(pool) = self.pool_usage() {
+            let config = self.config.read();
+            status.memory = vec![node_memory(&config, &pool, process::resident_bytes())];
+            problems.extend(memory_problems(&config, &pool));
         }
         let errors = self.log.errors.list();
         problems.extend(errors.iter().map(|error| logged_error_problem(host, error)));

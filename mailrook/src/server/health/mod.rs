@@ -104,6 +104,8 @@ impl RunningServer {
         let name = self.config.read().cluster.name.clone();
         let catch_ups = reports.iter().flat_map(|(_, report)| &report.catch_ups);
         status.catch_ups.extend(catch_ups.cloned());
+        let memory = reports.iter().flat_map(|(_, report)| &report.memory);
+        status.memory.extend(memory.cloned());
         (status.reported_problems).extend(merge_reports(&name, &own, &reports));
         (status.reported_problems).extend(unfinished.into_iter().flatten());
         if freshness == Freshness::Current {

@@ -14,7 +14,10 @@ const SECTIONS: &[(&str, &str)] = &[
         "Health",
         "problems ready draining degraded background_ certificate_ cluster_ quota_",
     ),
-    ("Process", "build_ uptime_ resident_ open_ stderr_"),
+    (
+        "Process",
+        "build_ uptime_ consecutive_ resident_ memory_ open_ stderr_",
+    ),
     ("Incoming mail", "smtp_ filter_ hook_"),
     ("Sieve", "sieve_"),
     (

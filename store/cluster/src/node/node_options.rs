@@ -26,6 +26,8 @@ pub struct NodeOptions {
     pub catch_up_bytes_per_second: u64,
     /// Free disk space below which new data is refused.
     pub disk_reserve_bytes: u64,
+    /// True if the reserve grows from `disk_reserve_bytes` with the size of the disk.
+    pub grows_disk_reserve: bool,
     /// Average write rate of garbage collection while it is active.
     pub garbage_bytes_per_second: u64,
     /// Deadline for erasing deleted data from the files.
@@ -44,6 +46,9 @@ pub struct NodeOptions {
     /// True if the node is a witness: it leads a group only after winning an election, and only
     /// until another voter has caught up.
     pub is_witness: bool,
+    /// Time after opening for which the node asks the controller to place leaders elsewhere. It
+    /// still votes and campaigns, so no group is without a leader for it.
+    pub leader_backoff: Duration,
     /// Fault to inject, to verify that a test detects it.
     pub fault_injection: Option<FaultInjection>,
 }
@@ -68,12 +73,14 @@ impl NodeOptions {
             log_bytes_max: 1 << 30,
             catch_up_bytes_per_second: 64 << 20,
             disk_reserve_bytes: 512 << 20,
+            grows_disk_reserve: false,
             garbage_bytes_per_second: 32 << 20,
             erase_within: Duration::from_secs(30 * 86_400),
             runtime: None,
             network: None,
             known_nodes: Vec::new(),
             is_witness: false,
+            leader_backoff: Duration::ZERO,
             fault_injection: None,
         }
     }

@@ -65,7 +65,13 @@ pub(super) fn open_data_dir(
             path: dir.root().to_owned(),
         })
     });
-    let reserve = DiskReserve::new(space, options.disk_reserve_bytes)
+    let reserve_bytes = if options.grows_disk_reserve {
+        dir.grow_reserve(options.disk_reserve_bytes)
+    } else {
+        dir.forget_reserve();
+        options.disk_reserve_bytes
+    };
+    let reserve = DiskReserve::new(space, reserve_bytes)
         .map_err(|source| io_error("querying the free space of", dir.root(), source))?;
     let reserve = Arc::new(reserve);
     let groups = hard_state.content().groups;

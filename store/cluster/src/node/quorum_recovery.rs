@@ -88,7 +88,11 @@ impl QuorumRecovery {
             let text = format!("{} contains no data to recover", data_dir.display());
             return Err(NodeOpenError::Options(text));
         }
-        let options = NodeOptions::new(data_dir);
+        let options = NodeOptions {
+            // A fixed reserve would reset the automatic one.
+            grows_disk_reserve: true,
+            ..NodeOptions::new(data_dir)
+        };
         let data_dir = open_data_dir(&options, NodeEnvironment::default(), true)?;
         if let Some((shard, cause)) = data_dir.damaged.first_key_value() {
             return Err(damage_error(&data_dir.dir.group_path(*shard), cause));

@@ -22,12 +22,9 @@ use std::{
 
 use mailrook_kv::{KeySpace, KvError, KvWriteBatch, WriteOp};
 use mailrook_metrics::CacheStats;
+use mailrook_sizing::MemoryShare;
 use parking_lot::Mutex;
 use rustc_hash::FxBuildHasher;
-
-/// Cache capacity, shared by all groups on a node. It is enough for the hot records of a few
-/// thousand active accounts.
-const SLOTS: usize = 1 << 15;
 
 /// Maximum size of an entry's key and value. The record of a block of 1,024 UIDs always fits.
 const ENTRY_BYTES_MAX: usize = 1 << 10;
@@ -69,7 +66,7 @@ struct CachedRecord {
 
 impl Default for RecordTable {
     fn default() -> RecordTable {
-        RecordTable::with_slots(SLOTS)
+        RecordTable::with_slots(MemoryShare::Records.as_usize() / ENTRY_BYTES_MAX)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use mailrook_kv::KeySpace;
+use mailrook_sizing::MemoryShare;
 use parking_lot::Mutex;
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, Env, LogLevel, Options,
@@ -17,7 +18,11 @@ const WRITE_BUFFER_BYTES: usize = 64 << 20;
 
 /// Maximum write buffers per column family: the active one, plus those waiting to be flushed to a
 /// slow disk. With the default of two, writes stalled for seconds (measured); with six, for 0.2 s.
-const WRITE_BUFFERS_MAX: i32 = 6;
+const WRITE_BUFFERS_MAX: usize = 6;
+
+/// Memory for writes that allows one more write buffer per column family. Buffers that wait for a
+/// slow disk exceed the shared limit, so a small node must stall its writes sooner.
+const BYTES_PER_WRITE_BUFFER: usize = 16 << 20;
 
 /// Arena block size for write buffers. With the default of 1 MiB, 64 idle groups would use 256 MiB.
 const ARENA_BLOCK_BYTES: usize = 64 << 10;
@@ -88,6 +93,7 @@ pub(crate) struct RocksDbEngine {
     write_buffers: WriteBufferManager,
     /// Limit of `write_buffers`: the configured size, plus the empty buffers of all open databases.
     write_buffer_bytes: Mutex<usize>,
+    write_buffers_max: i32,
     open_files_max: i32,
     write_bytes_per_second: Option<i64>,
     /// Lock of the data directory, which each open store holds.
@@ -125,6 +131,7 @@ impl RocksDbEngine {
             std::thread::available_parallelism().map_or(2, |cores| cores.get().min(8) as i32);
         env.set_low_priority_background_threads(cores);
         env.set_high_priority_background_threads(2);
+        let affordable = write_buffer_bytes.max(MemoryShare::WriteBuffers.as_usize());
         Ok(RocksDbEngine {
             env,
             block_cache: Cache::new_hyper_clock_cache(block_cache_bytes, 0),
@@ -132,6 +139,8 @@ impl RocksDbEngine {
             // Above the limit, the writing group is flushed rather than stalled.
             write_buffers: WriteBufferManager::new_write_buffer_manager(write_buffer_bytes, false),
             write_buffer_bytes: Mutex::new(write_buffer_bytes),
+            write_buffers_max: (affordable / BYTES_PER_WRITE_BUFFER).clamp(2, WRITE_BUFFERS_MAX)
+                as i32,
             open_files_max: open_files_max(groups),
             write_bytes_per_second: None,
             lock: lock.downgrade(),
@@ -251,7 +260,7 @@ impl RocksDbEngine {
         options.set_block_based_table_factory(&tables);
         options.set_compression_type(DBCompressionType::None);
         options.set_write_buffer_size(WRITE_BUFFER_BYTES);
-        options.set_max_write_buffer_number(WRITE_BUFFERS_MAX);
+        options.set_max_write_buffer_number(self.write_buffers_max);
         options.set_arena_block_size(ARENA_BLOCK_BYTES);
         options
     }

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use mailrook_sizing::MemoryShare;
 use tokio::{
     io::{AsyncWrite, AsyncWriteExt, BufWriter},
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
@@ -14,8 +15,10 @@ use tokio::{
 
 use super::frame::{Frame, HEADER_BYTES};
 
-/// Maximum total size of queued bodies: four maximum-size bodies.
-const QUEUED_BYTES_MAX: usize = 32 << 20;
+/// Maximum total size of queued bodies: one to four maximum-size bodies.
+fn queued_bytes_max() -> usize {
+    MemoryShare::PeerQueues.as_usize() / 2
+}
 
 /// Size of the write buffer that coalesces small frames. Larger bodies bypass it without copying.
 /// TLS splits the output into 16 KiB records.
@@ -52,7 +55,7 @@ enum QueuedFrame {
 impl FrameQueue {
     pub(crate) fn new() -> (FrameQueue, FrameWriter) {
         let (queue, receiver) = mpsc::unbounded_channel();
-        let space = Arc::new(Semaphore::new(QUEUED_BYTES_MAX));
+        let space = Arc::new(Semaphore::new(queued_bytes_max()));
         (FrameQueue { queue, space }, FrameWriter { receiver })
     }
 
@@ -89,7 +92,7 @@ impl FrameQueue {
 }
 
 fn cost(body_len: usize) -> u32 {
-    // At most QUEUED_BYTES_MAX, because bodies are checked against ITEM_BYTES_MAX before.
+    // It fits the queue, because bodies are checked against ITEM_BYTES_MAX before.
     (HEADER_BYTES + body_len) as u32
 }
 
@@ -121,6 +124,11 @@ mod tests {
 
     use super::{super::frame::FrameKind, *};
 
+    #[test]
+    fn smallest_queue_fits_the_largest_frame() {
+        assert!(MemoryShare::PeerQueues.of(0) / 2 >= u64::from(cost(crate::ITEM_BYTES_MAX)));
+    }
+
     #[tokio::test]
     async fn frames_are_written_in_order() {
         let (outbox, queue) = FrameQueue::new();
@@ -148,7 +156,7 @@ mod tests {
     #[tokio::test]
     async fn queue_space_is_released_after_a_write_or_the_end() {
         let (outbox, queue) = FrameQueue::new();
-        let half = QUEUED_BYTES_MAX / 2 - HEADER_BYTES;
+        let half = queued_bytes_max() / 2 - HEADER_BYTES;
         let (first, second) = (
             outbox.try_acquire_permit(half),
             outbox.try_acquire_permit(half),

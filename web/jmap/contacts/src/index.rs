@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use mailrook_cache::Cache;
 use mailrook_jmap::{MethodError, MethodErrorType};
+use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{
     Mailstore,
     shard::{CardId, ContactsPage, ContactsQuery, ContactsState, limits::CARD_CHANGES_MAX},
@@ -13,9 +14,6 @@ use mailrook_types::AccountId;
 use tokio::task::spawn_blocking;
 
 use crate::{found, indexed_card::IndexedCard};
-
-/// Capacity of the cache: about 200,000 cards.
-const CACHE_BYTES_MAX: u64 = 128 << 20;
 
 /// Time after which an unused index is dropped.
 const IDLE_MAX: Duration = Duration::from_secs(600);
@@ -54,7 +52,9 @@ impl Default for IndexCache {
             let bytes: usize = index.cards.values().map(|card| card.bytes()).sum();
             u32::try_from(size_of::<CardIndex>() + bytes).unwrap_or(u32::MAX)
         };
-        let cache = Cache::builder().max_capacity(CACHE_BYTES_MAX);
+        let cache = Cache::builder()
+            .max_capacity(MemoryShare::JmapContacts.bytes())
+            .max_entry_weight(MemoryShare::JmapContacts.entry_bytes_max());
         IndexCache(cache.weigher(weigh).time_to_idle(IDLE_MAX).build())
     }
 }

@@ -7,6 +7,7 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_cache::{Cache, EvictionPolicy};
+use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{
     AccountDirectory, StoreError, display_name::DisplayNameCache, policies::PolicyCache,
 };
@@ -25,8 +26,8 @@ const DUE_AFTER_PER_RECORD: Duration = Duration::from_millis(1);
 /// Maximum age, in refresh intervals, at which a stale listing is still served during its refresh.
 const STALE_FACTOR_MAX: u32 = 3;
 
-/// Maximum number of cached principals in all domains; about 300 MB.
-const PRINCIPALS_MAX: u64 = 1_000_000;
+/// Estimated memory of a cached principal.
+const PRINCIPAL_BYTES: u64 = 300;
 
 /// Time after which an unused listing is dropped.
 const IDLE_MAX: Duration = Duration::from_secs(3_600);
@@ -50,7 +51,8 @@ struct Slot {
 impl ListingCache {
     pub(crate) fn new(directory: Arc<dyn AccountDirectory>) -> ListingCache {
         let domains = Cache::builder()
-            .max_capacity(PRINCIPALS_MAX)
+            .max_capacity(MemoryShare::JmapPrincipals.bytes() / PRINCIPAL_BYTES)
+            .max_entry_weight(MemoryShare::JmapPrincipals.entry_bytes_max() / PRINCIPAL_BYTES)
             .weigher(|_: &Domain, slot: &Arc<Slot>| slot.weight())
             // The default policy may refuse a new listing, which would then be read for each call.
             .eviction_policy(EvictionPolicy::Lru)

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::{HeaderMap, Method, StatusCode, header, header::HeaderValue};
 use mailrook_net::HttpResponse;
+use mailrook_sizing::MemoryShare;
 use thiserror::Error;
 use tokio::{sync::Semaphore, time::timeout};
 use url::Url;
@@ -22,9 +23,6 @@ const REDIRECTS_MAX: usize = 4;
 
 /// Timeout for an image, including redirects and queueing.
 pub(super) const FETCH_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// Maximum concurrent fetches per node, for all users: 320 MiB in the worst case.
-const FETCHES_MAX: usize = 64;
 
 /// HTTP client for remote images in messages.
 pub struct ImageFetcher {
@@ -63,7 +61,7 @@ impl ImageFetcher {
     pub fn new(client: GuardedClient) -> ImageFetcher {
         ImageFetcher {
             client,
-            turns: Semaphore::new(FETCHES_MAX),
+            turns: Semaphore::new(MemoryShare::RemoteImages.as_usize() / IMAGE_BYTES_MAX),
         }
     }
 

@@ -5,6 +5,7 @@ use std::{ops::RangeInclusive, time::Duration};
 
 use mailrook_cache::Cache;
 use mailrook_imap_proto::command::{Date, SearchKey};
+use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{Mailstore, shard::MessageIndexEntry};
 use mailrook_types::{AccountId, Feature, Keyword, MailboxId, SystemFlags, Timestamp, Uid, UidSet};
 
@@ -211,9 +212,8 @@ fn uids_of_group(group: u32) -> RangeInclusive<Uid> {
     Uid::new(first).unwrap_or(Uid::MIN)..=Uid::new(last).unwrap_or(Uid::MAX)
 }
 
-/// Maximum number of UID groups with a cached date range: about 12 MB, covering 200 million
-/// messages.
-const GROUPS_MAX: u64 = 50_000;
+/// Estimated memory of the cached date range of a UID group.
+const CACHED_GROUP_BYTES: u64 = 250;
 
 /// Cache of the earliest and latest received date in each group of consecutive UIDs.
 ///
@@ -225,7 +225,9 @@ pub(crate) struct ReceivedDateCache(Cache<(AccountId, MailboxId, u32), (Timestam
 
 impl Default for ReceivedDateCache {
     fn default() -> ReceivedDateCache {
-        ReceivedDateCache(Cache::new(GROUPS_MAX))
+        ReceivedDateCache(Cache::new(
+            MemoryShare::ImapDates.bytes() / CACHED_GROUP_BYTES,
+        ))
     }
 }
 

@@ -9,7 +9,8 @@ use mailrook_cache::Cache;
 use mailrook_imap_proto::command::{SortCriterion, SortField, Tag};
 use mailrook_net::SessionEndSignal;
 use mailrook_search::{SortIndex, SortKeyTable, SortableMessage};
-use mailrook_store_api::Mailstore;
+use mailrook_sizing::MemoryShare;
+use mailrook_store_api::{Mailstore, message_scan::reserve_search_memory};
 use mailrook_types::{AccountId, MailboxId, Uid, UidSet};
 
 use crate::{
@@ -19,9 +20,6 @@ use crate::{
     progress::Progress,
     session::ImapSession,
 };
-
-/// Maximum total memory of cached sort tables: about a million average messages.
-const CACHE_LEN_MAX: u64 = 64 << 20;
 
 /// Idle time after which a sort table is evicted from the cache.
 const CACHE_IDLE: Duration = Duration::from_secs(30 * 60);
@@ -50,7 +48,10 @@ impl Default for SortCache {
     fn default() -> SortCache {
         let len =
             |_: &_, table: &Arc<SortIndex>| u32::try_from(table.memory_bytes()).unwrap_or(u32::MAX);
-        let cache = Cache::builder().max_capacity(CACHE_LEN_MAX).weigher(len);
+        let cache = Cache::builder()
+            .max_capacity(MemoryShare::ImapSortTables.bytes())
+            .max_entry_weight(MemoryShare::ImapSortTables.entry_bytes_max())
+            .weigher(len);
         SortCache(cache.time_to_idle(CACHE_IDLE).build())
     }
 }
@@ -79,7 +80,7 @@ pub(super) async fn sort_messages(
     let len = count
         .saturating_mul(len_each)
         .saturating_add(known.memory_bytes());
-    let _memory = context.search_memory.acquire(len).await;
+    let _memory = reserve_search_memory(&*context.store, name.0, len).await?;
     let existing = selected.possible_uids();
     let progress = Progress::new(session);
     let reader = SortTableReader {

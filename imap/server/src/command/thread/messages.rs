@@ -15,6 +15,7 @@ use mailrook_net::SessionEndSignal;
 use mailrook_search::{
     SearchSignature, TextMatcher, ThreadableMessage, ThreadingHash, ThreadingHasher,
 };
+use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{Mailstore, StoreError};
 use mailrook_types::{AccountId, BlobHash, MailboxId, Uid, UidSet};
 use parking_lot::Mutex;
@@ -27,12 +28,9 @@ use crate::{
     session::ImapSession,
 };
 
-/// Cache capacity in bytes: about 400,000 messages. A larger mailbox evicts all others.
-const CACHE_LEN_MAX: u32 = 64 << 20;
-
-/// Maximum memory of a cached mailbox: about 1,600,000 messages. A larger one is read again each
-/// time.
-const MAILBOX_LEN_MAX: usize = 256 << 20;
+/// Factor by which one mailbox may exceed the cache's capacity, evicting all others: up to about
+/// 1,600,000 messages. A larger one is read again each time.
+const OVERSIZE_FACTOR: u64 = 4;
 
 /// Memory of a cached message without its references: its entry in the list, its data, the
 /// allocations, and its node in the last result.
@@ -72,14 +70,13 @@ pub(crate) struct ThreadCache {
 
 impl Default for ThreadCache {
     fn default() -> ThreadCache {
-        let len = |_: &_, known: &Arc<ThreadableMessages>| match u32::try_from(known.len) {
-            Ok(len) if known.len <= MAILBOX_LEN_MAX => len.min(CACHE_LEN_MAX),
-            _ => u32::MAX,
-        };
+        let len =
+            |_: &_, known: &Arc<ThreadableMessages>| u32::try_from(known.len).unwrap_or(u32::MAX);
         ThreadCache {
             hasher: ThreadingHasher::default(),
             mailboxes: Cache::builder()
-                .max_capacity(CACHE_LEN_MAX.into())
+                .max_capacity(MemoryShare::ImapThreads.bytes())
+                .max_entry_weight(MemoryShare::ImapThreads.bytes() * OVERSIZE_FACTOR)
                 .weigher(len)
                 // The default policy would admit a large entry only if it is requested more often
                 // than all the entries that it evicts.

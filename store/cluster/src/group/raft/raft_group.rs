@@ -9,6 +9,7 @@ use std::{
 };
 
 use mailrook_kv::StateMachine;
+use mailrook_sizing::MemoryShare;
 use mailrook_transport::ClusterNetwork;
 use mailrook_types::{NodeId, ShardId};
 use openraft::{
@@ -35,14 +36,11 @@ use crate::{
     FaultInjection, GroupChange, GroupError,
     data_dir::{GroupHardState, LogPosition},
     disk_reserve::DiskReserve,
+    group::{admission::AdmissionControl, apply_progress::ApplyProgress},
     log::SharedLog,
     node::report_lost_leadership,
     state::GroupStateStore,
 };
-
-/// Node-wide limit on in-flight proposals (not yet logged or not yet applied), in KiB. Each
-/// proposal counts as at least 1 KiB.
-const NODE_IN_FLIGHT_KIB: u32 = 128 << 10;
 
 /// Per-group limit on in-flight proposals when the node has few groups: two full log writes.
 const IN_FLIGHT_KIB_MAX: u32 = (crate::log::APPEND_BYTES_MAX >> 10) as u32;
@@ -141,6 +139,7 @@ pub(crate) struct RaftGroup {
     pub(super) reserve: Arc<DiskReserve>,
     pub(super) state_machine: Arc<dyn StateMachine>,
     pub(super) clock: LogClock,
+    pub(super) admission: Arc<AdmissionControl>,
     pub(super) in_flight: Arc<Semaphore>,
     pub(super) in_flight_kib_max: u32,
     pub(super) changes: broadcast::Sender<GroupChange>,
@@ -240,10 +239,10 @@ async fn start_engine(
     Ok((raft, client_factory))
 }
 
-/// Returns the per-group limit on in-flight proposals.
+/// Returns the per-group limit on in-flight proposals (not yet logged or not yet applied).
 fn in_flight_kib_max(group_count: usize) -> u32 {
     let groups = u32::try_from(group_count).unwrap_or(u32::MAX).max(1);
-    (NODE_IN_FLIGHT_KIB / groups).clamp(IN_FLIGHT_KIB_MIN, IN_FLIGHT_KIB_MAX)
+    (MemoryShare::RaftProposals.kib() / groups).clamp(IN_FLIGHT_KIB_MIN, IN_FLIGHT_KIB_MAX)
 }
 
 impl RaftGroup {
@@ -293,7 +292,9 @@ impl RaftGroup {
         }
         // The `may_lead` method also checks the membership, which is not known yet.
         let may_lead = options.peer_contact.is_open() && has_reached_floor(&log, &state, floor);
+        let progress = Arc::new(ApplyProgress::new(state.timers.apply.clone()));
         let state_machine = GroupStateMachine {
+            progress: Arc::clone(&progress),
             state_machine: Arc::clone(&options.state_machine),
             state: Arc::clone(&state),
             log: log.clone(),
@@ -311,6 +312,7 @@ impl RaftGroup {
             Arc::clone(&replica_state),
             TermCheck::new(shard, Arc::clone(&options.network)),
             state.timers.read_barrier.clone(),
+            Arc::clone(&progress),
             runtime.clone(),
             options.fault_injection,
         );
@@ -339,6 +341,7 @@ impl RaftGroup {
             catch_up_traffic: Arc::clone(&options.snapshots.traffic),
             reserve: Arc::clone(&options.reserve),
             state_machine: Arc::clone(&options.state_machine),
+            admission: AdmissionControl::new(progress),
             in_flight: Arc::new(Semaphore::new(in_flight_kib_max as usize)),
             in_flight_kib_max,
             changes,
@@ -488,6 +491,11 @@ impl RaftGroup {
     pub(crate) fn archived_before_flushed(&self) -> Option<u64> {
         let flushed = self.state.flushed().log_id.map_or(0, |id| id.index);
         Some(self.archived_index.load(Ordering::Relaxed)).filter(|archived| *archived < flushed)
+    }
+
+    /// True if a backup reads this replica's log.
+    pub(crate) fn has_archiver(&self) -> bool {
+        self.archived_index.load(Ordering::Relaxed) != u64::MAX
     }
 
     /// True if this replica believes that it is the leader.

@@ -1,6 +1,6 @@
 /** The overview: whether mail flows and is safe, and what needs fixing. */
 import { Icon } from "../../ui/icons.tsx";
-import type { BackupStatus, CertificateInfo, Overview, ServerStatus } from "../api-types.ts";
+import type { BackupStatus, CertificateInfo, NodeMemory, Overview, ServerStatus } from "../api-types.ts";
 import { useOverview } from "../health.tsx";
 import {
   type Action,
@@ -33,6 +33,17 @@ const CERTIFICATE_COLUMNS: Column<CertificateInfo>[] = [
     numeric: true,
     value: (row) => row.expires_in_seconds,
     cell: ({ expires_in_seconds: left }) => (left > 0 ? formatDuration(left) : <Badge tone="bad">expired</Badge>),
+  },
+];
+
+const MEMORY_COLUMNS: Column<NodeMemory>[] = [
+  { title: "Node", value: (row) => row.node },
+  { title: "Resident", numeric: true, value: ({ resident_bytes: bytes }) => bytes && formatSize(bytes) },
+  { title: "Budget", numeric: true, value: (row) => `${formatSize(row.budget_bytes)} (${row.budget_source})` },
+  {
+    title: "Messages in transit",
+    numeric: true,
+    value: (row) => `${formatSize(row.pool_used_bytes)} of ${formatSize(row.pool_bytes)}`,
   },
 ];
 
@@ -103,6 +114,11 @@ function Details({ problems, advice, status }: Overview) {
           />
         </Card>
       </div>
+      {status.memory && (
+        <Card title="Memory">
+          <Table label="Memory" columns={MEMORY_COLUMNS} rows={status.memory} />
+        </Card>
+      )}
     </>
   );
 }

@@ -10,6 +10,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_cache::Cache;
+use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{
     Mailstore, StoreError,
     shard::{EmailLocation, EmailRecord, MessageIndexEntry},
@@ -19,9 +20,6 @@ use parking_lot::{RwLock, RwLockReadGuard};
 
 use super::{AccountIndex, MailboxCounts};
 use crate::sharing::ReadableMailboxes;
-
-/// Memory limit for all indexes; enough for five million emails.
-const CACHE_BYTES_MAX: u64 = 256 << 20;
 
 /// Time for which an unused index is kept.
 const CACHE_IDLE: Duration = Duration::from_secs(30 * 60);
@@ -54,7 +52,8 @@ impl Default for IndexCache {
             u32::try_from(current.index.read().memory_bytes()).unwrap_or(u32::MAX)
         };
         let cache = Cache::builder()
-            .max_capacity(CACHE_BYTES_MAX)
+            .max_capacity(MemoryShare::JmapIndexes.bytes())
+            .max_entry_weight(MemoryShare::JmapIndexes.entry_bytes_max())
             .weigher(bytes);
         IndexCache(cache.time_to_idle(CACHE_IDLE).build())
     }

@@ -5,6 +5,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use mailrook_cache::Cache;
 use mailrook_jmap::{Comparator, MethodError, MethodErrorType};
 use mailrook_search::{SortField, collation_key, sort_text};
+use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{Mailstore, ParsedMessageDetail, StoreError};
 use mailrook_types::{AccountId, MessageId, ThreadId};
 
@@ -22,9 +23,6 @@ const TEXT_BYTES_MAX: usize = 100;
 
 /// Number of messages whose sort keys are read in one batch.
 const DETAIL_PAGE: usize = 256;
-
-/// Memory limit of the sort key cache; enough for half a million messages.
-const CACHE_BYTES_MAX: u64 = 64 << 20;
 
 /// Time for which an unused sort key is cached.
 const CACHE_IDLE: Duration = Duration::from_secs(30 * 60);
@@ -103,7 +101,7 @@ impl Default for SortKeyCache {
         let bytes =
             |_: &_, key: &Arc<[u8]>| u32::try_from(key.len() + ENTRY_BYTES).unwrap_or(u32::MAX);
         let cache = Cache::builder()
-            .max_capacity(CACHE_BYTES_MAX)
+            .max_capacity(MemoryShare::JmapSortKeys.bytes())
             .weigher(bytes);
         SortKeyCache(cache.time_to_idle(CACHE_IDLE).build())
     }

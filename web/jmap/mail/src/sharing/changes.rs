@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use mailrook_cache::Cache;
 use mailrook_jmap::{MethodError, MethodErrorType};
+use mailrook_sizing::MemoryShare;
 use mailrook_store_api::shard::{EmailChanges, EmailRecord, MailboxChanges};
 use mailrook_types::{AccountId, MailboxId, MessageId, ModSeq, ThreadId, Uid};
 
@@ -29,8 +30,8 @@ const CHANGES_MAX: u32 = 5_000;
 /// Number of mailboxes whose changes are read concurrently.
 const IN_FLIGHT_MAX: usize = 16;
 
-/// Capacity of [`KnownCopies`]; about 50 MB.
-const KNOWN_COPIES_MAX: u64 = 200_000;
+/// Estimated memory of an entry of [`KnownCopies`].
+const KNOWN_COPY_BYTES: u64 = 256;
 
 /// Emails that guests have read through this process, by the location of each copy. UIDs are never
 /// reused, so an entry cannot become wrong.
@@ -38,7 +39,9 @@ pub(crate) struct KnownCopies(Cache<(AccountId, MailboxId, Uid), (MessageId, Thr
 
 impl Default for KnownCopies {
     fn default() -> KnownCopies {
-        KnownCopies(Cache::new(KNOWN_COPIES_MAX))
+        KnownCopies(Cache::new(
+            MemoryShare::JmapSharedEmails.bytes() / KNOWN_COPY_BYTES,
+        ))
     }
 }
 

@@ -1,0 +1,187 @@
+//! Status, metrics and problems of the memory budget.
+
+use std::time::Duration;
+
+use mailrook_admin_api::{Finding, NodeMemory, Severity, Subsystem};
+use mailrook_budget::{MemoryUse, PoolUsage, UseUsage};
+use mailrook_config::{AutoSize, Config};
+use mailrook_metrics::{MetricKind, MetricsPage};
+use mailrook_sizing::{LimitSource, MemoryLimit};
+
+/// Time for which a refusal remains a problem.
+const REFUSAL_REPORTED_FOR: Duration = Duration::from_secs(15 * 60);
+
+/// Describes this node's budget and its use.
+pub fn node_memory(config: &Config, pool: &PoolUsage, resident_bytes: Option<u64>) -> NodeMemory {
+    NodeMemory {
+        node: config.cluster.name.clone(),
+        budget_bytes: config.memory.budget_bytes(),
+        budget_source: budget_source(config).to_owned(),
+        limit_bytes: MemoryLimit::current().bytes,
+        resident_bytes,
+        pool_bytes: pool.total,
+        pool_used_bytes: pool.used,
+    }
+}
+
+/// Reports settings that need more memory than there is, and recent refusals for lack of memory.
+pub fn memory_problems(config: &Config, pool: &PoolUsage) -> Vec<Finding> {
+    let oversized = config.memory_warning().map(|(found, remedy)| {
+        Finding::new(
+            Severity::Warning,
+            "node",
+            &config.hostname,
+            format!("The {found}."),
+        )
+        .with_advice(format!("To keep it from running out of memory, {remedy}."))
+        .in_subsystem(Subsystem::Configuration)
+    });
+    let refusals = pool
+        .uses
+        .iter()
+        .filter_map(|usage| refusal_problem(config, usage));
+    oversized.into_iter().chain(refusals).collect()
+}
+
+/// Adds the budget, and the use of the pool for messages in transit.
+pub fn add_memory_metrics(page: &mut MetricsPage, config: &Config, pool: &PoolUsage) {
+    page.one(
+        MetricKind::Gauge,
+        "memory_limit_bytes",
+        "The cgroup's limit or the machine's memory at startup, whichever is less.",
+        MemoryLimit::current().bytes,
+    );
+    let source = vec![("source", budget_source(config).to_owned())];
+    page.add(
+        MetricKind::Gauge,
+        "memory_budget_bytes",
+        "Memory from which all caches and buffers are sized.",
+        [(source, config.memory.budget_bytes())],
+    );
+    page.one(
+        MetricKind::Gauge,
+        "memory_pool_bytes",
+        "Size of the pool for messages in transit.",
+        pool.total,
+    );
+    let by_use = |value: fn(&UseUsage) -> u64| {
+        let uses = pool.uses.iter();
+        uses.map(move |usage| {
+            (
+                vec![("use", usage.memory_use.name().to_owned())],
+                value(usage),
+            )
+        })
+    };
+    page.add(
+        MetricKind::Gauge,
+        "memory_pool_used_bytes",
+        "Memory that is reserved for messages in transit.",
+        by_use(|usage| usage.used),
+    );
+    page.add(
+        MetricKind::Gauge,
+        "memory_waiting_requests",
+        "Requests that are waiting for memory.",
+        by_use(|usage| usage.waiting),
+    );
+    page.add(
+        MetricKind::Counter,
+        "memory_refusals_total",
+        "Requests that were refused for lack of memory.",
+        by_use(|usage| usage.refusals),
+    );
+}
+
+fn budget_source(config: &Config) -> &'static str {
+    match (config.memory.budget, MemoryLimit::current().source) {
+        (AutoSize::Fixed(_), _) => "setting",
+        (AutoSize::Auto, LimitSource::Cgroup) => "cgroup",
+        (AutoSize::Auto, LimitSource::Machine) => "machine",
+    }
+}
+
+fn refusal_problem(config: &Config, usage: &UseUsage) -> Option<Finding> {
+    if usage.since_refusal? >= REFUSAL_REPORTED_FOR {
+        return None;
+    }
+    let (requests, cap) = match usage.memory_use {
+        MemoryUse::Smtp => ("Incoming messages", Some(("smtp", config.smtp.memory_max))),
+        MemoryUse::Imap => ("IMAP commands", Some(("imap", config.imap.memory_max))),
+        MemoryUse::Jmap => ("JMAP requests", Some(("web", config.web.memory_max))),
+        MemoryUse::Queue => ("Deliveries from the queue", None),
+        MemoryUse::Search => ("Searches", None),
+        // The client is served anyway.
+        MemoryUse::ReadAhead => return None,
+    };
+    let remedy = match (cap, config.memory.budget) {
+        (Some((table, cap)), _) if cap < config.message_memory() => {
+            format!("raise {table}.memory_max")
+        }
+        (_, AutoSize::Fixed(_)) => "raise memory.budget".to_owned(),
+        (_, AutoSize::Auto) => "give the node more memory".to_owned(),
+    };
+    let found = format!(
+        "{requests} were deferred for lack of memory in the last {} minutes ({} since startup).",
+        REFUSAL_REPORTED_FOR.as_secs() / 60,
+        usage.refusals
+    );
+    let advice =
+        format!("If this recurs, {remedy}, and restart: see docs/guides/operations/overload.md.");
+    let finding = Finding::new(Severity::Warning, "node", &config.hostname, found);
+    Some(finding.with_advice(advice).in_subsystem(Subsystem::Server))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    fn problems(settings: &str, memory_use: MemoryUse, age: Option<Duration>) -> Vec<Finding> {
+        let text = format!(
+            "hostname = \"m.test\"\nmemory.budget = \"320MiB\"\n{settings}\n\
+             [[tls.certificate]]\nchain = \"a\"\nkey = \"b\"\n"
+        );
+        let config = Config::parse(&text, Path::new("/etc/x.toml")).unwrap();
+        let pool = PoolUsage {
+            total: config.message_memory().0,
+            used: 0,
+            waiting: 0,
+            uses: vec![UseUsage {
+                memory_use,
+                used: 0,
+                waiting: 0,
+                refusals: u64::from(age.is_some()),
+                since_refusal: age,
+            }],
+            top_owners: Vec::new(),
+        };
+        memory_problems(&config, &pool)
+    }
+
+    #[test]
+    fn recent_memory_refusal_is_a_problem() {
+        let now = Some(Duration::ZERO);
+        for (settings, remedy) in [
+            ("", "raise memory.budget"),
+            ("web.memory_max = \"160MB\"", "raise web.memory_max"),
+        ] {
+            let problem = problems(settings, MemoryUse::Jmap, now).remove(0);
+            assert!(problem.found.starts_with("JMAP requests were deferred"));
+            assert!(problem.advice.unwrap().contains(remedy));
+        }
+        assert_eq!(problems("", MemoryUse::Jmap, None), []);
+        assert_eq!(
+            problems("", MemoryUse::Jmap, Some(REFUSAL_REPORTED_FOR)),
+            []
+        );
+        assert_eq!(problems("", MemoryUse::ReadAhead, now), []);
+    }
+
+    #[test]
+    fn size_limit_beyond_the_budget_is_a_problem() {
+        let problem = problems("smtp.message_size_max = \"1GB\"", MemoryUse::Smtp, None).remove(0);
+        assert!(problem.advice.unwrap().contains("smtp.message_size_max"));
+    }
+}

@@ -1,0 +1,13 @@
+//! Sizes of all caches and buffers, as shares of one memory budget.
+//!
+//! [`MemoryLimit`] gives the default budget, and [`MemoryShare`] divides it. Memory belongs to the
+//! process, and so does the budget: the server calls [`install_budget`] before it creates a cache.
+//!
+//! *Architecture Invariant:* this crate only calculates sizes. It allocates and enforces nothing,
+//! and does not know the configuration.
+
+mod limit;
+mod share;
+
+pub use limit::{LimitSource, MemoryLimit};
+pub use share::{MemoryShare, install_budget};
