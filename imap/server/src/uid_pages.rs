@@ -2,6 +2,10 @@
 
 use mailrook_types::{Uid, UidSet};
 
+/// Messages that STORE and MOVE change with one store operation. Other accounts of the shard get
+/// their turns between the steps.
+pub(crate) const STEP_MESSAGES: u32 = 1_000;
+
 /// Splits `uids` into ascending sets of at most `len` UIDs each.
 pub(crate) fn uid_pages(uids: &UidSet, len: u32) -> impl Iterator<Item = UidSet> + use<> {
     let mut ranges: std::collections::VecDeque<(Uid, Uid)> = uids

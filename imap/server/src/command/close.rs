@@ -1,8 +1,8 @@
 //! CLOSE and UNSELECT (RFC 9051 §6.4.1, §6.4.2).
 
-use mailrook_store_api::shard::account_operation;
 use mailrook_types::Rights;
 
+use super::expunge::expunge_in_steps;
 use crate::{
     command_result::{CommandResult, TaggedResponse},
     session::ImapSession,
@@ -12,8 +12,7 @@ pub(crate) async fn close(session: &mut ImapSession) -> CommandResult {
     let selected = session.selected()?;
     // RFC 4314 §4: without the right to expunge, CLOSE is the same as UNSELECT.
     if !selected.read_only && selected.rights.contains(Rights::EXPUNGE) {
-        let expunge = account_operation::expunge(selected.id, None);
-        session.apply_to_selected(expunge).await?;
+        expunge_in_steps(session, None).await?;
     }
     session.set_selected(None);
     Ok(TaggedResponse::ok("CLOSE completed"))

@@ -20,6 +20,7 @@ use crate::{
     progress::Progress,
     session::ImapSession,
     shared_mailboxes::{MailboxTarget, REMOVAL_RIGHTS, require_rights},
+    uid_pages::{STEP_MESSAGES, uid_pages},
 };
 
 /// Rights that are needed to copy messages with all their flags.
@@ -51,16 +52,13 @@ pub(crate) async fn run(
     let store = Arc::clone(&session.context.store);
     let rights = to.require_rights(&*store, Rights::INSERT).await?;
     let is_within = to.owner == account;
+    let mut later_failure = None;
     let copied = match is_within && rights.contains(ALL_FLAGS_RIGHTS) {
-        true => copy_within_account(session, tag, uids, &to, is_move).await,
+        true if is_move => move_within_account(session, tag, &uids, &to, &mut later_failure).await,
+        true => copy_within_account(session, tag, uids, &to).await,
         false => Box::pin(copy_across_accounts(session, tag, &uids, &to, is_move)).await,
     };
-    let copied = match copied {
-        Err(CommandError::Refused(reply)) if reply.code == Some(ImapResponseCode::NonExistent) => {
-            return Err(no_such_destination().into());
-        }
-        copied => copied?,
-    };
+    let copied = copied.map_err(suggest_create)?;
     if let Some(trainer) = session.context.trainer() {
         let action = match is_within {
             true => UserMailAction::Copied { from: mailbox },
@@ -75,10 +73,23 @@ pub(crate) async fn run(
     }
     // RFC 6851 §4.3: before the expunges of the originals.
     session.send_untagged(ResponseStatus::Ok, Some(code), "moved");
+    if let Some(failure) = later_failure {
+        return Err(suggest_create(failure));
+    }
     Ok(match session.enabled.condstore {
         true => done.with_code(ImapResponseCode::HighestModSeq(copied.modseq)),
         false => done,
     })
+}
+
+/// Reports a missing mailbox with TRYCREATE.
+fn suggest_create(failure: CommandError) -> CommandError {
+    match failure {
+        CommandError::Refused(reply) if reply.code == Some(ImapResponseCode::NonExistent) => {
+            no_such_destination().into()
+        }
+        other => other,
+    }
 }
 
 /// Copies or moves messages between accounts, by reading and appending them.
@@ -121,21 +132,63 @@ async fn copy_across_accounts(
     }
 }
 
-/// Copies or moves messages within an account, as a single store operation.
+/// Moves messages within an account, in atomic steps. If a step after the first fails, its error is
+/// put in `later_failure`, and the messages that were moved are returned (RFC 6851 §3.3).
+async fn move_within_account(
+    session: &mut ImapSession,
+    tag: &Tag,
+    uids: &UidSet,
+    to: &MailboxTarget,
+    later_failure: &mut Option<CommandError>,
+) -> Result<CopyResult, CommandError> {
+    let selected = session.selected()?;
+    let (account, mailbox) = (selected.account, selected.id);
+    let store = Arc::clone(&session.context.store);
+    let progress = Progress::new(session);
+    let Some(own) = &mut session.account else {
+        return Err(TaggedResponse::bad("log in first").into());
+    };
+    let work = async {
+        let (total, mut steps) = (uids.len(), uid_pages(uids, STEP_MESSAGES));
+        let first = steps.next().unwrap_or_default();
+        let call = account_operation::copy(mailbox, first, MailboxRef::Name(to.name.clone()), true);
+        let mut moved = own.call(&*store, account, call).await?;
+        for (done, step) in (1_u64..).zip(steps) {
+            progress.update(done * u64::from(STEP_MESSAGES), total);
+            // By ID, so that one COPYUID holds for all steps even if the name passes to another mailbox.
+            let call = account_operation::copy(mailbox, step, MailboxRef::Id(moved.mailbox), true);
+            match own.call(&*store, account, call).await {
+                // The MODSEQ of such a step is the destination's.
+                Ok(step) if step.from.is_empty() => {}
+                Ok(step) => {
+                    moved.from.extend(step.from.iter());
+                    moved.to.extend(step.to.iter());
+                    moved.modseq = step.modseq;
+                }
+                Err(failure) => {
+                    *later_failure = Some(failure);
+                    break;
+                }
+            }
+        }
+        Ok::<_, CommandError>(moved)
+    };
+    progress
+        .report_while(&mut session.stream, tag, work)
+        .await?
+}
+
+/// Copies messages within an account, as a single store operation.
 async fn copy_within_account(
     session: &mut ImapSession,
     tag: &Tag,
     uids: UidSet,
     to: &MailboxTarget,
-    is_move: bool,
 ) -> Result<CopyResult, CommandError> {
     let selected = session.selected()?;
     let (account, mailbox) = (selected.account, selected.id);
     let to = MailboxRef::Name(to.name.clone());
-    let copy = match is_move {
-        true => account_operation::copy(mailbox, uids, to, true),
-        false => account_operation::copy_with_trash_room(mailbox, uids, to),
-    };
+    let copy = account_operation::copy_with_trash_room(mailbox, uids, to);
     let store = Arc::clone(&session.context.store);
     let progress = Progress::new(session);
     let Some(own) = &mut session.account else {

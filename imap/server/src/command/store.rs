@@ -1,4 +1,7 @@
 //! STORE (RFC 9051 §6.4.6, RFC 7162 §3.1.3).
+//!
+//! A large STORE runs in steps, each with its own MODSEQ and responses. If one fails, the earlier
+//! ones stay in effect.
 
 use std::sync::Arc;
 
@@ -17,13 +20,20 @@ use crate::{
     notify::{ExpungeReporting, all_system_flags},
     session::{EnabledExtensions, ImapSession},
     shared_mailboxes::{no_permission, permitted_flags},
-    uid_pages::uid_pages,
+    uid_pages::{STEP_MESSAGES, uid_pages},
 };
 
 /// Rights that are needed to set and clear all flags.
 const ALL_FLAGS_RIGHTS: Rights = Rights::SEEN
     .union(Rights::WRITE)
     .union(Rights::DELETE_MESSAGES);
+
+/// Combined result of the completed steps.
+#[derive(Default)]
+struct StoreOutcome {
+    changed: UidSet,
+    modified: UidSet,
+}
 
 pub(crate) async fn run(session: &mut ImapSession, store: &StoreCommand) -> CommandResult {
     if store.unchanged_since.is_some() {
@@ -32,16 +42,11 @@ pub(crate) async fn run(session: &mut ImapSession, store: &StoreCommand) -> Comm
     if session.selected()?.read_only {
         return Err(read_only_reply().into());
     }
-    let (uids, stored) = match try_silent_store(session, store).await? {
-        Some(done) => done,
-        None => store_flags(session, store).await?,
-    };
+    let mut stored = StoreOutcome::default();
+    let result = store_in_steps(session, store, &mut stored).await;
     let context = Arc::clone(&session.context);
-    let selected = session.selected()?;
-    if !stored.changed.is_empty() {
-        selected.own_changes.push(stored.modseq);
-    }
     if let Some(trainer) = context.trainer() {
+        let selected = session.selected()?;
         let (update, flags) = (store.update, store.flags.clone());
         trainer.record_action(
             selected.account,
@@ -50,16 +55,7 @@ pub(crate) async fn run(session: &mut ImapSession, store: &StoreCommand) -> Comm
             UserMailAction::Flagged { update, flags },
         );
     }
-    // A committed change is answered with OK, even if the new flags cannot be sent now.
-    match send_changes(session, store, &uids, &stored).await {
-        Err(CommandError::Store(error)) => {
-            tracing::warn!(%error, "flags were stored, but cannot be read back for the response");
-            if !stored.changed.is_empty() {
-                session.selected()?.repeat_changes_from(stored.modseq);
-            }
-        }
-        result => result?,
-    }
+    result?;
     let done = TaggedResponse::ok("STORE completed");
     if stored.modified.is_empty() {
         return Ok(done);
@@ -80,7 +76,7 @@ pub(crate) async fn run(session: &mut ImapSession, store: &StoreCommand) -> Comm
 /// Tries a silent STORE of one message without reading other sessions' changes first, on the
 /// condition that the client knows the message's flags. Returns `None` if it has had no effect.
 ///
-/// With several messages, the condition could fail for only some, and STORE would not be atomic.
+/// With several messages, the condition could fail for only some.
 async fn try_silent_store(
     session: &mut ImapSession,
     store: &StoreCommand,
@@ -112,23 +108,56 @@ fn is_single_number(set: &SequenceSet) -> bool {
     matches!(ranges[..], [one] if one.start == one.end && one.end != SequenceBound::Largest)
 }
 
-/// Changes the flags, and returns the messages that the command refers to.
-async fn store_flags(
+async fn store_in_steps(
     session: &mut ImapSession,
     store: &StoreCommand,
-) -> Result<(UidSet, StoreFlagsResult), CommandError> {
+    outcome: &mut StoreOutcome,
+) -> Result<(), CommandError> {
+    if let Some((uids, stored)) = try_silent_store(session, store).await? {
+        return finish_step(session, store, &uids, &stored, outcome).await;
+    }
     if store.silent {
         // Send other sessions' changes first, so that they are not mistaken for this command's,
-        // which returns no flags.
+        // which returns no flags. Each step does the same for the next.
         session.send_changes(ExpungeReporting::Deferred).await?;
     }
-    let selected = session.selected()?;
-    let uids = selected.resolve(&store.set, store.by_uid)?;
-    let stored = match selected.rights.contains(ALL_FLAGS_RIGHTS) {
-        true => change(session, &uids, store).await?,
-        false => Box::pin(change_permitted(session, &uids, store)).await?,
-    };
-    Ok((uids, stored))
+    let all = session.selected()?.resolve(&store.set, store.by_uid)?;
+    // The rights are checked even if there are no messages.
+    let empty_step = all.is_empty().then(UidSet::new);
+    for uids in uid_pages(&all, STEP_MESSAGES).chain(empty_step) {
+        let stored = match session.selected()?.rights.contains(ALL_FLAGS_RIGHTS) {
+            true => change(session, &uids, store).await?,
+            false => Box::pin(change_permitted(session, &uids, store)).await?,
+        };
+        finish_step(session, store, &uids, &stored, outcome).await?;
+    }
+    Ok(())
+}
+
+/// Adds a step's result to `outcome`, and sends its responses.
+async fn finish_step(
+    session: &mut ImapSession,
+    store: &StoreCommand,
+    uids: &UidSet,
+    stored: &StoreFlagsResult,
+    outcome: &mut StoreOutcome,
+) -> Result<(), CommandError> {
+    outcome.changed.extend(stored.changed.iter());
+    outcome.modified.extend(stored.modified.iter());
+    if !stored.changed.is_empty() {
+        session.selected()?.own_changes.push(stored.modseq);
+    }
+    // A committed change is answered with OK, even if the new flags cannot be sent now.
+    match send_changes(session, store, uids, stored).await {
+        Err(CommandError::Store(error)) => {
+            tracing::warn!(%error, "flags were stored, but cannot be read back for the response");
+            if !stored.changed.is_empty() {
+                session.selected()?.repeat_changes_from(stored.modseq);
+            }
+            Ok(())
+        }
+        result => result,
+    }
 }
 
 async fn change(

@@ -23,7 +23,7 @@ store/shard/src/limits.rs
     SUBSCRIPTIONS_MAX subscriptions per account
     MESSAGES_MAX messages per mailbox
     KEYWORDS_MAX keywords in use per mailbox
-    MESSAGES_PER_COMMAND_MAX messages per STORE, COPY or MOVE
+    MESSAGES_PER_COMMAND_MAX messages per COPY
     ANNOTATIONS_MAX annotations per account
     ANNOTATION_LEN_MAX size of an annotation
     ANNOTATION_BYTES_MAX size of all annotations
