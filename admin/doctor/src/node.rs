@@ -149,7 +149,7 @@ fn judge_disk(notes: &mut FindingsBuilder, free: u64, reserve: u64) {
                 megabytes(free),
                 megabytes(reserve)
             ),
-            "Free up space, or enlarge the disk. Deleting mail works while 64 MiB or an eighth of the reserve is free.",
+            "Free up space, or enlarge the disk: see docs/guides/operations/disks.md.",
         );
     } else if free < reserve.saturating_mul(times) / of {
         notes.add(

@@ -24,7 +24,7 @@ use mailrook_jmap_submission::{
 };
 use mailrook_sieve_store::SieveStore;
 use mailrook_smtp_server::{DirectSubmission, SubmissionRefusal};
-use mailrook_store_api::{StoreFuture, UploadError, UploadedFiles};
+use mailrook_store_api::{Mailstore, StoreFuture, UploadError, UploadedFiles};
 use mailrook_store_client::StoreClient;
 use mailrook_types::AccountId;
 use mailrook_web::{
@@ -52,7 +52,9 @@ pub(super) fn router(
         ..Limits::default()
     };
     let store = Arc::new(client.clone());
-    let uploads = UploadedFiles::new(Arc::clone(&store) as _, limits.max_size_upload);
+    let memory = client.memory_pool().clone();
+    let uploads = UploadedFiles::new(Arc::clone(&store) as _, memory, limits.max_size_upload)
+        .limited_by(Arc::clone(&store) as _);
     let emails = Arc::new(
         MailMethods::new(
             Arc::clone(&store) as _,
@@ -222,13 +224,20 @@ struct WholeUploads(UploadedBlobs);
 impl UploadSource for WholeUploads {
     fn read<'a>(&'a self, account: AccountId, id: &'a Id) -> StoreFuture<'a, Option<Bytes>> {
         async move {
-            let Some(file) = self.0.find(account, id).await? else {
+            let Some(mut file) = self.0.find(account, id).await? else {
                 return Ok(None);
             };
-            let pieces: Vec<Bytes> = file.pieces.try_collect().await?;
-            Ok(Some(pieces.concat().into()))
+            let mut whole: Vec<u8> = Vec::with_capacity(file.size.unwrap_or(0) as usize);
+            while let Some(piece) = file.pieces.try_next().await? {
+                whole.extend_from_slice(&piece);
+            }
+            Ok(Some(whole.into()))
         }
         .boxed()
+    }
+
+    fn size<'a>(&'a self, account: AccountId, id: &'a Id) -> StoreFuture<'a, Option<u64>> {
+        async move { Ok(self.0.find(account, id).await?.and_then(|file| file.size)) }.boxed()
     }
 
     fn write(&self, account: AccountId, file: Bytes) -> BoxFuture<'_, Result<Id, UploadError>> {

@@ -4,6 +4,7 @@ use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use mailrook_budget::MemoryPool;
 use mailrook_shard::{
     AccountChanges, AccountOperation, AccountOperationReply, AclEntry, AclGrantee, Annotation,
     AppendResult, CommandRefusal, DeduplicationKey, DeliveryAckConfirmation, DeliveryOutcome,
@@ -144,6 +145,9 @@ pub trait Mailstore: Send + Sync + 'static {
         None
     }
 
+    /// Memory for the messages in flight in this process.
+    fn memory_pool(&self) -> &MemoryPool;
+
     /// Search index of this process.
     fn search_index(&self) -> &SearchIndex;
 
@@ -158,6 +162,16 @@ pub trait Mailstore: Send + Sync + 'static {
     /// another node. A new level becomes visible after about a second.
     fn has_known_feature(&self, feature: Feature) -> StoreFuture<'_, bool> {
         self.has_feature(feature)
+    }
+
+    /// Refuses an upload of `bytes` while the account's expunged mail takes too much of the
+    /// remaining disk space. [`Mailstore::append`] and [`Mailstore::replace`] check this themselves.
+    fn check_upload(
+        &self,
+        _account: AccountId,
+        _bytes: u64,
+    ) -> StoreFuture<'_, Result<(), CommandRefusal>> {
+        Box::pin(std::future::ready(Ok(Ok(()))))
     }
 }
 

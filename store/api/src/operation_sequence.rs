@@ -84,6 +84,13 @@ impl OperationTracker {
         !self.unanswered.is_empty()
     }
 
+    /// True if an operation with this fingerprint has an unknown outcome.
+    pub fn is_unanswered(&self, fingerprint: OperationFingerprint) -> bool {
+        self.unanswered_operations.iter().any(|operation| {
+            operation.fingerprint == fingerprint && self.unanswered.contains(&operation.n)
+        })
+    }
+
     /// Starts a new operation.
     pub fn begin_operation(&mut self) -> OperationId {
         let n = self.next;

@@ -9,13 +9,14 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt, TryStreamExt, stream, stream::BoxStream};
+use mailrook_budget::{MemoryOwner, MemoryPool, MemoryUse};
 use mailrook_shard::BodyChunk;
 use mailrook_types::{AccountId, Timestamp, UploadId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::{
-    SharedTables, StoreError,
+    Mailstore, SharedTables, StoreError,
     shared_state::{Change, Codec, Edit, Table},
     table_ids::UPLOADED_FILES,
 };
@@ -31,6 +32,9 @@ const FILES_MAX: usize = 1_000;
 /// Number of chunks written or read concurrently: 1 MiB per client.
 const CHUNKS_UNDER_WAY: usize = 4;
 
+/// Copies of a chunk while it is written: in the change, in the command, and in its frame.
+const CHUNK_COPIES: u64 = 3;
+
 /// Files of each account, oldest first.
 const LISTS: Table<Vec<ListedFile>> = Table::new(UPLOADED_FILES, Codec::VERSIONED);
 
@@ -40,6 +44,9 @@ const CHUNKS: Table<Vec<u8>> = Table::new(UPLOADED_FILES, Codec::BYTES);
 #[derive(Clone)]
 pub struct UploadedFiles {
     tables: Arc<dyn SharedTables>,
+    /// Store whose upload limit applies.
+    mailstore: Option<Arc<dyn Mailstore>>,
+    memory: MemoryPool,
     /// Maximum size of one file.
     file_bytes_max: u64,
     /// Maximum total size of an account's files.
@@ -83,12 +90,25 @@ struct ListedFile {
 impl UploadedFiles {
     /// Creates a file store over `tables`. Each account has room for four files of the maximum
     /// size.
-    pub fn new(tables: Arc<dyn SharedTables>, file_bytes_max: u64) -> UploadedFiles {
+    pub fn new(
+        tables: Arc<dyn SharedTables>,
+        memory: MemoryPool,
+        file_bytes_max: u64,
+    ) -> UploadedFiles {
         UploadedFiles {
             tables,
+            memory,
+            mailstore: None,
             file_bytes_max,
             account_bytes_max: file_bytes_max.saturating_mul(4),
         }
+    }
+
+    /// Subjects files to [`Mailstore::check_upload`]. A refusal is reported as [`StoreError::Full`].
+    #[must_use]
+    pub fn limited_by(mut self, mailstore: Arc<dyn Mailstore>) -> UploadedFiles {
+        self.mailstore = Some(mailstore);
+        self
     }
 
     /// Stores a file as it arrives. `size` is the size that the client declared.
@@ -104,6 +124,10 @@ impl UploadedFiles {
         let size_max = size.unwrap_or(self.file_bytes_max);
         if size_max > self.file_bytes_max {
             return Err(UploadError::TooLarge(self.file_bytes_max));
+        }
+        if let Some(mailstore) = &self.mailstore {
+            let checked = mailstore.check_upload(account, size_max).await?;
+            checked.map_err(|refusal| StoreError::Full(refusal.to_string()))?;
         }
         let mut id = [0; 16];
         getrandom::fill(&mut id).map_err(|error| {
@@ -124,6 +148,11 @@ impl UploadedFiles {
             async move {
                 let chunk = Vec::from(chunk?);
                 let size = chunk.len() as u64;
+                let owner = MemoryOwner::Account(account.0);
+                let reserving = self
+                    .memory
+                    .reserve(MemoryUse::Jmap, owner, CHUNK_COPIES * size);
+                let _memory = reserving.await.map_err(StoreError::from)?;
                 let put = CHUNKS.put(&chunk_key(account, id, number as u64), &chunk, expires);
                 drop(chunk);
                 put.apply(&*self.tables).await?;

@@ -1,9 +1,11 @@
 //! Calls to Raft groups. Each is sent to the group's leader, on any node, and retried until it gets
 //! a reply or its deadline passes.
 
+mod busy_leader;
 mod covered_reads;
+mod upload_limit;
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use mailrook_cluster::{ConsensusGroup, GroupError, RaftRole};
@@ -20,6 +22,7 @@ use mailrook_transport::{LinkState, NodeCallError, NodeChannel, TrafficClass};
 use mailrook_types::{NodeId, ShardId, StalledCallCause, Timestamp};
 use tokio::time::Instant;
 
+use self::busy_leader::{BUSY_WAIT_MAX, CallDeadline};
 use crate::{
     change_stream::ChangeStreamRequest,
     feature_level::FeatureLevelCache,
@@ -35,6 +38,7 @@ pub(crate) struct GroupClient {
     deadline: Duration,
     pub(crate) reads: ReadPool,
     pub(crate) level: FeatureLevelCache,
+    unchecked_uploads: upload_limit::UncheckedUploads,
 }
 
 /// Backoff before a retry. An election takes tens of milliseconds, and the maximum bounds the delay
@@ -45,7 +49,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_m
 const REDIRECTS_MAX: u32 = 4;
 /// Maximum time to find a leader whose disk is not full.
 const DISK_FULL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout of one attempt on another node. Retrying a proposal is safe.
+/// Timeout of one attempt on another node, unless it is busy. Retrying a proposal is safe.
 const TRY_MAX: Duration = Duration::from_secs(5);
 
 /// Interval between checks of the link to the node being called.
@@ -83,6 +87,7 @@ impl GroupClient {
             deadline,
             reads: ReadPool::default(),
             level: FeatureLevelCache::default(),
+            unchecked_uploads: upload_limit::UncheckedUploads::default(),
         }
     }
 
@@ -272,10 +277,10 @@ impl GroupClient {
             .map_err(internal)
     }
 
-    /// Sends one request to another node.
+    /// Sends one request to another node. [`GroupClient::await_attempt`] provides the timeout.
     async fn call(&self, node: NodeId, request: Bytes) -> Result<Bytes, AttemptError> {
         wire::check_message_size("request", &request).map_err(AttemptError::Group)?;
-        let deadline = Instant::now() + TRY_MAX;
+        let deadline = Instant::now() + BUSY_WAIT_MAX;
         let network = &self.routes.connectivity.network;
         let mut call = network.call(node, TrafficClass::Store, request, deadline);
         loop {
@@ -305,7 +310,7 @@ impl GroupClient {
         F: Future<Output = Result<T, AttemptError>>,
     {
         let begun = Instant::now();
-        let deadline = begun + self.deadline;
+        let mut deadline = CallDeadline::new(begun, self.deadline);
         let mut waits = 0;
         let mut redirects = 0;
         // Reports the delay to the session when the call ends.
@@ -318,7 +323,7 @@ impl GroupClient {
             let failed = match target {
                 None => AttemptError::NoTarget,
                 Some(target) => match self
-                    .attempt_once(shard, effect, target, deadline, &attempt)
+                    .attempt_once(shard, effect, target, &mut deadline, &attempt)
                     .await
                 {
                     Ok(answer) => {
@@ -328,6 +333,12 @@ impl GroupClient {
                     Err(failed) => failed,
                 },
             };
+            if matches!(&failed, AttemptError::Group(failure) if failure.is_overload()) {
+                self.record_answer(shard, node, leader, &mut None);
+                tokio::time::sleep(deadline.backoff_after_overload().ok_or(failed)?).await;
+                continue;
+            }
+            deadline.record_failure(&failed);
             if stall.is_none() {
                 stall = self.observe_stall(shard, begun);
             }
@@ -342,13 +353,13 @@ impl GroupClient {
             if let AttemptError::Group(failure) = &failed
                 && let Some(cause) = failure.unrepaired_damage()
                 && shard != ShardId::META
-                && Instant::now() + TRY_MAX >= deadline
+                && Instant::now() + TRY_MAX >= deadline.at()
                 && begun.elapsed() >= TRY_MAX
             {
                 late_damage = Some(cause.to_owned());
             }
             let backoff = BACKOFF.delay(waits);
-            if Instant::now() + backoff >= deadline {
+            if Instant::now() + backoff >= deadline.at() {
                 return Err(late_damage.map_or_else(|| failed.into(), StoreError::Damaged));
             }
             if let Some(stall) = &mut stall {
@@ -373,7 +384,7 @@ impl GroupClient {
         shard: ShardId,
         effect: CallEffect,
         target: CallTarget,
-        deadline: Instant,
+        deadline: &mut CallDeadline,
         attempt: &impl Fn(CallTarget, Option<u64>) -> F,
     ) -> Result<T, AttemptError>
     where
@@ -387,8 +398,8 @@ impl GroupClient {
         };
         let covered_term = (barrier.zip(leadership))
             .and_then(|(barrier, known)| barrier.covers(known).then_some(known.term));
-        let result = tokio::time::timeout_at(deadline, attempt(target, covered_term)).await;
-        let result = result.unwrap_or(Err(AttemptError::Group(GroupFailure::Timeout)));
+        let attempt = pin!(attempt(target.clone(), covered_term));
+        let result = self.await_attempt(shard, &target, deadline, attempt).await;
         if let Some(barrier) = barrier {
             barrier.record(leadership.filter(|_| result.is_ok()));
         }

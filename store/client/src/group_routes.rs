@@ -7,17 +7,23 @@
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
     sync::Arc,
+    time::Duration,
 };
 
 use mailrook_cluster::{ConsensusGroup, Node};
 use mailrook_transport::{ClusterNetwork, LinkState};
-use mailrook_types::{NodeId, ShardId};
+use mailrook_types::{AccountId, NodeId, ShardId};
 use parking_lot::{Mutex, RwLock};
 
 /// Replicas of groups in this process.
 pub trait LocalReplicas: Send + Sync + 'static {
     /// This process's replica of a group, if it has one.
     fn replica(&self, shard: ShardId) -> Option<Arc<dyn ConsensusGroup>>;
+
+    /// See [`Node::upload_delay`].
+    fn upload_delay(&self, _shard: ShardId, _account: AccountId, _bytes: u64) -> Option<Duration> {
+        None
+    }
 }
 
 impl LocalReplicas for BTreeMap<ShardId, Arc<dyn ConsensusGroup>> {
@@ -29,6 +35,10 @@ impl LocalReplicas for BTreeMap<ShardId, Arc<dyn ConsensusGroup>> {
 impl LocalReplicas for Node {
     fn replica(&self, shard: ShardId) -> Option<Arc<dyn ConsensusGroup>> {
         self.group(shard)
+    }
+
+    fn upload_delay(&self, shard: ShardId, account: AccountId, bytes: u64) -> Option<Duration> {
+        Node::upload_delay(self, shard, account, bytes)
     }
 }
 
@@ -55,6 +65,7 @@ pub struct StoreClientDependencies {
     pub peers: Arc<dyn KnownPeers>,
 }
 
+#[derive(Clone)]
 pub(crate) enum CallTarget {
     Local(Arc<dyn ConsensusGroup>),
     Remote(NodeId),

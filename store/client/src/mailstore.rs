@@ -14,7 +14,8 @@ use mailrook_mailbox::{
 use mailrook_store_api::{
     AccountWatch, AdoptionRequest, AppendRequest, BODY_READ_MAX, DeliveryRequest,
     MaildropLockOutcome, Mailstore, MessageLocation, OperationFingerprint, OperationTracker,
-    PreparedActions, RestoreRequest, SearchIndex, StoreError, StoreFuture, copy_body_range,
+    PreparedActions, RestoreRequest, SearchIndex, StoreError, StoreFuture, budget::MemoryPool,
+    copy_body_range,
 };
 use mailrook_types::{AccountId, BlobHash, Call, Feature, OperationId, UidSet};
 
@@ -155,6 +156,17 @@ impl StoreClient {
             Some(replaced) => OperationFingerprint::from_replacement(account, replaced, &append),
             None => OperationFingerprint::from_append(account, &append),
         };
+        let bytes = append
+            .messages
+            .iter()
+            .map(|(message, ..)| u64::from(message.size()))
+            .sum();
+        // A retry must get the reply of its first attempt, which may have taken effect.
+        if !sequence.is_unanswered(intent)
+            && let Err(refusal) = self.check_upload_now(account, bytes).await?
+        {
+            return Ok(Err(refusal));
+        }
         let messages: Vec<_> = (append.messages.iter())
             .map(|(message, flags, internal_date)| StoredMessageParts {
                 message,
@@ -485,6 +497,10 @@ impl Mailstore for StoreClient {
         self.prefetch_now(account, ranges)
     }
 
+    fn memory_pool(&self) -> &MemoryPool {
+        &self.inner.memory_pool
+    }
+
     fn search_index(&self) -> &SearchIndex {
         &self.inner.search_index
     }
@@ -495,6 +511,14 @@ impl Mailstore for StoreClient {
 
     fn has_feature(&self, feature: Feature) -> StoreFuture<'_, bool> {
         self.is_enabled(feature).boxed()
+    }
+
+    fn check_upload(
+        &self,
+        account: AccountId,
+        bytes: u64,
+    ) -> StoreFuture<'_, Result<(), CommandRefusal>> {
+        self.check_upload_now(account, bytes).boxed()
     }
 
     fn has_known_feature(&self, feature: Feature) -> StoreFuture<'_, bool> {

@@ -15,7 +15,7 @@ use crate::{
     StoreClient,
     change_stream::serve_changes,
     group_client::{answer_meta_query, answer_shard_query},
-    wire::{GroupFailure, StoreRequestKind, decode_request, encode_reply},
+    wire::{BUSY_PROBE, GroupFailure, StoreRequestKind, decode_request, encode_reply},
 };
 
 struct StoreHandler(StoreClient);
@@ -39,6 +39,13 @@ impl StoreClient {
         };
         match kind {
             StoreRequestKind::Propose => Ok(group.propose(body).await?),
+            StoreRequestKind::Time if body == BUSY_PROBE => match group.is_busy() {
+                true => Ok(body),
+                false => Ok(Bytes::new()),
+            },
+            StoreRequestKind::Time if !body.is_empty() => {
+                self.inner.groups.serve_upload_check(shard, &body)
+            }
             StoreRequestKind::Time => {
                 group.read_barrier().await?;
                 let time_ms = self

@@ -21,6 +21,11 @@ const VERSION: u8 = 1;
 const HEAD_BYTES: usize = 6;
 const ANSWERED: u8 = 0;
 const FAILED: u8 = 1;
+const OVERLOADED: &str = "the shard is overloaded";
+
+/// Body of a [`StoreRequestKind::Time`] request that asks instead whether the leader is busy, and
+/// the answer if it is. Older versions ignore the body and return the time, which counts as "no".
+pub(crate) const BUSY_PROBE: &[u8] = b"busy";
 
 // Answers of maximum size fit a message.
 const _: () = assert!(ANSWER_BYTES_MAX <= ITEM_BYTES_MAX / 2);
@@ -31,7 +36,7 @@ pub(crate) enum StoreRequestKind {
     Propose,
     /// Query to answer after a read barrier.
     Query,
-    /// Request for the group's log time.
+    /// Request for the group's log time or, with a body, for an account's upload limit.
     Time,
     /// Request for a stream of the group's changes.
     Watch,
@@ -165,6 +170,11 @@ pub(crate) fn decode_reply(mut bytes: Bytes) -> Result<Bytes, GroupFailure> {
 }
 
 impl GroupFailure {
+    /// True for a [`GroupError::Overloaded`], which is sent as the text of [`GroupFailure::Stopped`].
+    pub(crate) fn is_overload(&self) -> bool {
+        matches!(self, GroupFailure::Stopped { cause } if cause == OVERLOADED)
+    }
+
     /// Error text for a [`GroupError::AwaitsRepair`], which is sent as the text of
     /// [`GroupFailure::Stopped`].
     pub(crate) fn unrepaired_damage(&self) -> Option<&str> {
@@ -199,6 +209,7 @@ impl std::fmt::Display for GroupFailure {
             GroupFailure::NotLeader { leader } => GroupError::NotLeader { leader },
             GroupFailure::Timeout => GroupError::Timeout,
             GroupFailure::OutcomeUnknown => GroupError::OutcomeUnknown,
+            GroupFailure::Stopped { .. } if self.is_overload() => GroupError::Overloaded,
             GroupFailure::Stopped { cause } => GroupError::Stopped { cause },
             GroupFailure::Refused { cause } => GroupError::Refused { cause },
             GroupFailure::Damaged { cause } => GroupError::Damaged { cause },
@@ -232,6 +243,9 @@ impl From<GroupError> for GroupFailure {
             // All versions retry a call that fails with this variant.
             error @ GroupError::AwaitsRepair { .. } => GroupFailure::Stopped {
                 cause: error.to_string(),
+            },
+            GroupError::Overloaded => GroupFailure::Stopped {
+                cause: OVERLOADED.to_owned(),
             },
             GroupError::Refused { cause } => GroupFailure::Refused { cause },
             GroupError::Damaged { cause } => GroupFailure::Damaged { cause },

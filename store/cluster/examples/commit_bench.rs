@@ -39,6 +39,7 @@ impl StateMachine for Mailbox {
         Ok(ApplyResult {
             reply: vec![0; 8],
             change_notifications: vec![(1, 1)],
+            space_changes: Vec::new(),
         })
     }
 

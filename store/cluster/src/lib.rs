@@ -18,13 +18,14 @@ mod node;
 pub mod simulation;
 mod startup_check;
 mod state;
+mod unfreed_ledger;
 
 pub use data_dir::{quarantine_path, replace_file};
 pub use disk_reserve::{FileSystemFreeSpace, FreeSpaceSource};
 pub use group::raft::catch_up::CatchUpStatus;
 pub use group::{
-    COMMAND_BYTES_MAX, ConsensusGroup, GroupChange, GroupError, GroupStatus, GroupWatch, RaftRole,
-    ReplicationProgress,
+    AccountWork, COMMAND_BYTES_MAX, ConsensusGroup, GroupChange, GroupError, GroupLoad,
+    GroupStatus, GroupWatch, RaftRole, ReplicationProgress,
 };
 pub use health::{Degradation, Latencies, NodeHealth, SlowOperation};
 pub use log::{EncodedRaftEntry, RaftLogError, RaftLogRecordKey, RaftLogStore, RaftLogWrite};
@@ -40,6 +41,7 @@ pub use node::{
     ScrubReport, ScrubRequest, ScrubResponse, Scrubber,
 };
 pub use state::{SnapshotVisitor, StateStore, StateStoreEngine};
+pub use unfreed_ledger::UnfreedMail;
 
 /// Log target for errors that a health check also reports. Unlike a logged error, that report
 /// clears as soon as the cause is fixed.

@@ -9,6 +9,7 @@
 //! are byte strings, and keys are ordered lexicographically.
 
 mod answer_budget;
+mod cost_limit;
 mod memory;
 mod overlay;
 mod record;
@@ -20,10 +21,14 @@ use std::ops::ControlFlow;
 use thiserror::Error;
 
 pub use answer_budget::{ANSWER_BYTES_MAX, AnswerBudget};
+pub use cost_limit::{CostLimitedView, LOOK_UP_COST};
 pub use memory::{MemorySnapshot, MemoryStore};
 pub use overlay::{KvWriteBatch, WriteOp, WriteOverlay};
 pub use record::{RecordError, decode, decode_prefix, encode, encode_exact, encoded_len};
-pub use state_machine::{ApplyError, ApplyResult, BodyKeyDecoder, StateMachine, StateView};
+pub use state_machine::{
+    ApplyError, ApplyResult, BodyKeyDecoder, SpaceChange, SpaceCharge, StateMachine, StateView,
+    WorkEstimate,
+};
 #[doc(hidden)]
 pub use wire::Versioned;
 

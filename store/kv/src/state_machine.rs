@@ -32,6 +32,12 @@ pub trait StateMachine: Send + Sync + 'static {
     /// stay full. The result is not replicated, so it may differ between versions.
     fn frees_space(&self, command: &[u8]) -> bool;
 
+    /// Estimates a command's work with a few lookups, before it is proposed. `view` may change
+    /// meanwhile. The result is not replicated, so it may differ between versions.
+    fn estimate_work(&self, _view: &dyn ReadView, _command: &[u8]) -> WorkEstimate {
+        WorkEstimate::default()
+    }
+
     /// Returns a function that derives all keys of [`KeySpace::Body`](crate::KeySpace::Body) from
     /// the index, so that replicas can be compared without reading bodies. Provide it only if every
     /// body is referenced by an index record, and never changes unless such a record changes too.
@@ -56,6 +62,17 @@ pub trait StateMachine: Send + Sync + 'static {
     }
 }
 
+/// Expected work of a command, and the account that is charged for it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct WorkEstimate {
+    /// ID of the account; `None` for the server's own work.
+    pub account: Option<u64>,
+    /// Name of an account's command in reports.
+    pub kind: &'static str,
+    /// Number of items, such as messages, that the command may change.
+    pub items: u64,
+}
+
 /// Result of applying a command, apart from its writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ApplyResult {
@@ -64,6 +81,33 @@ pub struct ApplyResult {
     /// Change notifications: each changed key (such as an account ID) with the highest version that
     /// it has reached (such as its MODSEQ). Sent to watchers; not part of the state.
     pub change_notifications: Vec<(u64, u64)>,
+    /// Changes in disk usage, for the node's own accounting; not part of the state.
+    pub space_changes: Vec<SpaceChange>,
+}
+
+/// Effect of a command on disk usage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SpaceChange {
+    /// An account has stored data of its own, as opposed to incoming mail.
+    Uploaded(SpaceCharge),
+    /// An account no longer uses data, which stays on the disk for now.
+    Released(SpaceCharge),
+    /// Released data was freed ahead of its expiry.
+    Freed {
+        /// Latest expiry among the freed data, in log time.
+        expires_ms: i64,
+    },
+}
+
+/// Bytes that count against an account for a limited time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SpaceCharge {
+    /// ID of the account.
+    pub account: u64,
+    /// Uncompressed size.
+    pub bytes: u64,
+    /// Log time at which the charge ends.
+    pub expires_ms: i64,
 }
 
 /// Error from applying a command in the Raft log. The replica must stop, because it would otherwise

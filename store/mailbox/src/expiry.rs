@@ -6,7 +6,7 @@
 
 use std::{ops::ControlFlow, time::Duration};
 
-use mailrook_kv::{KeySpace, KvError, ReadView};
+use mailrook_kv::{KeySpace, KvError, ReadView, SpaceChange};
 
 use crate::{
     apply::rewind_time,
@@ -149,14 +149,19 @@ pub(crate) fn free_bodies(
             Ok(ControlFlow::Continue(()))
         },
     )?;
-    let mut done = 0;
+    let (mut done, mut freed) = (0, None);
     for (time_ms, body) in bodies {
         if done >= FREE_BODIES_UNITS {
-            return Ok(Some(time_ms));
+            next_ms = Some(time_ms);
+            break;
         }
         tx.view.delete(KeySpace::Index, key::expiry(time_ms, &body));
         done += 1 + expire(tx, &body)?;
+        freed = Some(SpaceChange::Freed {
+            expires_ms: time_ms,
+        });
     }
+    tx.space_changes.extend(freed);
     Ok(next_ms)
 }
 

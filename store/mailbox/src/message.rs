@@ -1,6 +1,6 @@
 //! Messages of an account, independent of the mailboxes that contain them.
 
-use mailrook_kv::{KeySpace, KvError};
+use mailrook_kv::{KeySpace, KvError, SpaceChange};
 use mailrook_types::{BlobHash, MailboxId};
 
 use crate::{
@@ -144,7 +144,10 @@ pub(crate) fn release_reference(
 }
 
 fn release_body(account: &mut AccountEdit<'_>, hash: &BlobHash) -> Result<(), KvError> {
-    body::release_reference(account.view, account.now, hash)
+    if let Some(size) = body::release_reference(account.view, account.now, hash)? {
+        account.charge_space(SpaceChange::Released, size);
+    }
+    Ok(())
 }
 
 const NOT_HERE: Damage = Damage("an index entry refers to a missing message");

@@ -1,6 +1,8 @@
 //! Entry point of the state machine.
 
-use mailrook_kv::{ApplyError, ApplyResult, BodyKeyDecoder, StateMachine, StateView};
+use mailrook_kv::{
+    ApplyError, ApplyResult, BodyKeyDecoder, ReadView, StateMachine, StateView, WorkEstimate,
+};
 
 use crate::{ShardCommand, apply};
 
@@ -16,17 +18,20 @@ impl StateMachine for ShardStateMachine {
         command: &[u8],
     ) -> Result<ApplyResult, ApplyError> {
         let command = ShardCommand::decode(command)?;
-        let (reply, touched) = apply::apply(view, time_ms, &command)?;
-        Ok(ApplyResult {
-            reply: reply.encode(),
-            change_notifications: touched,
-        })
+        Ok(apply::apply(view, time_ms, &command)?)
     }
 
     fn frees_space(&self, command: &[u8]) -> bool {
         // A command that cannot be decoded is refused here for lack of space, or fails when it is
         // applied.
         ShardCommand::decode(command).is_ok_and(|command| command.frees_space())
+    }
+
+    fn estimate_work(&self, view: &dyn ReadView, command: &[u8]) -> WorkEstimate {
+        let estimate = |command| crate::work_estimate::estimate(view, &command);
+        ShardCommand::decode(command)
+            .map(estimate)
+            .unwrap_or_default()
     }
 
     fn body_key_decoder(&self) -> Option<BodyKeyDecoder> {

@@ -1,7 +1,7 @@
 //! Write access for commands: the shard with its log time, and accounts whose digests are kept up
 //! to date.
 
-use mailrook_kv::{KeySpace, KvError, ReadView, RecordError, StateView};
+use mailrook_kv::{KeySpace, KvError, ReadView, RecordError, SpaceChange, SpaceCharge, StateView};
 use mailrook_types::{AccountId, MailboxId, ModSeq, Timestamp};
 
 use crate::{
@@ -9,6 +9,7 @@ use crate::{
     account_move_record::AccountMoveRecord,
     field_reader::Damage,
     key,
+    limits::{UNREFERENCED_BODY_RETENTION, millis},
     record::{AccountRecord, PRESENT, ShardRecord},
 };
 
@@ -87,6 +88,7 @@ pub(crate) struct ShardTransaction<'a> {
     pub shard: ShardRecord,
     /// Changed accounts, with their new MODSEQ.
     pub touched: Vec<(u64, u64)>,
+    pub space_changes: Vec<SpaceChange>,
     shard_before: ShardRecord,
 }
 
@@ -101,6 +103,7 @@ impl<'a> ShardTransaction<'a> {
             now,
             shard,
             touched: Vec::new(),
+            space_changes: Vec::new(),
             shard_before: shard,
         })
     }
@@ -135,6 +138,7 @@ impl<'a> ShardTransaction<'a> {
             new_modseq: None,
             shard: &mut self.shard,
             touched: &mut self.touched,
+            space_changes: &mut self.space_changes,
         }
     }
 
@@ -162,6 +166,7 @@ pub(crate) struct AccountEdit<'a> {
     new_modseq: Option<ModSeq>,
     shard: &'a mut ShardRecord,
     touched: &'a mut Vec<(u64, u64)>,
+    space_changes: &'a mut Vec<SpaceChange>,
 }
 
 impl AccountEdit<'_> {
@@ -210,6 +215,15 @@ impl AccountEdit<'_> {
             let note = key::move_change(self.id, round, key);
             self.view.put(KeySpace::Index, note, PRESENT.to_vec());
         }
+    }
+
+    /// Reports disk usage of this account to the node, even if the command is then refused.
+    pub(crate) fn charge_space(&mut self, change: fn(SpaceCharge) -> SpaceChange, bytes: u32) {
+        self.space_changes.push(change(SpaceCharge {
+            account: self.id.0,
+            bytes: u64::from(bytes),
+            expires_ms: self.now.saturating_add(millis(UNREFERENCED_BODY_RETENTION)),
+        }));
     }
 
     /// Notifies watchers of the account although no MODSEQ has changed.

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use mailrook_account_sync::service::add_status_metrics;
 use mailrook_admin_api::{ClusterStatus, Finding, ServerStatus, Severity, Subsystem};
-use mailrook_health::{HistoryHealth, LoginHealth, QueueOverviewCache};
+use mailrook_health::{
+    HistoryHealth, LoginHealth, OverloadHealth, QueueOverviewCache, UnfreedMailHealth,
+};
 use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_migrate_service::add_summary_metrics;
 use tokio::{
@@ -29,6 +31,8 @@ pub struct HealthMetrics {
     pub(super) queue: QueueOverviewCache,
     pub(super) history: HistoryHealth,
     pub(super) logins: LoginHealth,
+    pub(super) overload: OverloadHealth,
+    pub(super) unfreed_mail: UnfreedMailHealth,
 }
 
 impl HealthMetrics {

@@ -28,6 +28,7 @@ mod shutdown_purge;
 mod status;
 #[cfg(test)]
 mod tests;
+mod unfreed_mail;
 
 use std::{
     collections::BTreeMap,
@@ -66,7 +67,7 @@ pub use scrub::{
 pub use status::NodeStatus;
 
 use crate::{
-    ConsensusGroup, GroupStatus,
+    ConsensusGroup, GroupLoad, GroupStatus,
     data_dir::{DataDir, HardStateGuard, NodeIdentity},
     disk_reserve::DiskReserve,
     group::raft::{ClockCorrection, PeerContactGate, RaftGroup, SnapshotSender},
@@ -109,6 +110,8 @@ struct NodeInner {
     is_leaving: AtomicBool,
     /// See [`NodeOptions::is_witness`].
     is_witness: bool,
+    /// End of [`NodeOptions::leader_backoff`].
+    leader_backoff_until: tokio::time::Instant,
     /// Peers that were known at startup.
     known_nodes: Vec<NodeId>,
     peer_contact: PeerContactGate,
@@ -321,6 +324,15 @@ impl Node {
                 .collect(),
             groups,
         }
+    }
+
+    /// Returns the recent load of each replica. It waits for no disk, peer or command.
+    pub fn load(&self) -> Vec<GroupLoad> {
+        self.inner
+            .groups()
+            .iter()
+            .map(|group| group.load())
+            .collect()
     }
 
     /// Counters and size of the cache of index records, which all replicas share.

@@ -4,8 +4,8 @@ use mailrook_kv::SpaceChange;
 use mailrook_types::{UidSet, UploadId};
 
 use crate::{
-    AccountOperationReply, AppendBatch, AppendResult, BodySource, CommandRefusal, NewMessage,
-    NewMessageBody, QuotaLimit, body, body_repair,
+    AccountOperationReply, AppendBatch, AppendResult, BodySource, CommandRefusal, NewMessageBody,
+    QuotaLimit, body, body_repair,
     limits::APPEND_CHUNKS_MAX,
     mailbox_names, message,
     record::IndexRecord,
@@ -36,14 +36,23 @@ pub(crate) fn apply_with_uids(
     wanted: &UidSet,
 ) -> HandlerResult<AccountOperationReply> {
     let reply = add_messages(account, append, freed, wanted);
-    for NewMessage { body, .. } in &append.messages {
-        account.charge_space(SpaceChange::Uploaded, body.size);
-        // The chunks of a refused message stay until their upload expires.
-        if reply.is_err() && matches!(body.source, BodySource::Uploaded { .. }) {
-            account.charge_space(SpaceChange::Released, body.size);
-        }
+    for new in &append.messages {
+        charge_upload(account, &new.body, reply.is_err());
     }
     reply
+}
+
+/// Reports the disk usage of a message that the account itself has sent to the store.
+pub(crate) fn charge_upload(
+    account: &mut AccountEdit<'_>,
+    body: &NewMessageBody,
+    is_refused: bool,
+) {
+    account.charge_space(SpaceChange::Uploaded, body.size);
+    // The chunks of a refused message stay until their upload expires.
+    if is_refused && matches!(body.source, BodySource::Uploaded { .. }) {
+        account.charge_space(SpaceChange::Released, body.size);
+    }
 }
 
 fn add_messages(

@@ -10,7 +10,7 @@ use crate::{
     DeliveredMessageLocation, DeliveryOutcome, NewQueuedMessage, SieveActions,
     SieveDeliveryRefusal,
     apply::{
-        append::{message_size, require_quota},
+        append::{charge_upload, message_size, require_quota},
         queue,
         sieve_actions::{ScriptedDelivery, refuse},
     },
@@ -97,6 +97,10 @@ fn deliver_to(
     for at in places {
         let outcome = deliver(&mut account, command, begun, sieve, *at, &mut outgoing);
         let outcome = split_refusal(outcome)?;
+        // JMAP creates emails as deliveries without scripts or trace fields.
+        if matches!(sieve, SieveCheck::Bypassed) && command.recipients[*at].prefix.is_empty() {
+            charge_upload(&mut account, &command.body, outcome.is_err());
+        }
         outcomes.push(outcome.unwrap_or_else(DeliveryOutcome::Refused));
     }
     // The proposer sends what is missing and retries the same operation, so this outcome is not

@@ -33,7 +33,7 @@ mod store_flags;
 mod table;
 mod update_emails;
 
-use mailrook_kv::KvError;
+use mailrook_kv::{ApplyResult, KvError};
 use mailrook_types::Timestamp;
 
 use self::{append::FreedQuota, deliver::SieveCheck};
@@ -49,12 +49,12 @@ use crate::{
     transmission::TransmissionTime,
 };
 
-/// Executes one command and some overdue cleanup. Returns the reply and the accounts that changed.
+/// Executes one command and some overdue cleanup.
 pub(crate) fn apply(
     view: &mut dyn WriteView,
     now: i64,
     command: &ShardCommand,
-) -> Result<(ShardReply, Vec<(u64, u64)>), KvError> {
+) -> Result<ApplyResult, KvError> {
     let mut tx = ShardTransaction::begin(view, now)?;
     let mut purged_messages = PURGED_MESSAGES_PER_COMMAND;
     // A command removes twice as many expired entries as it can add, so that the expiry queue
@@ -147,7 +147,11 @@ pub(crate) fn apply(
     };
     expiry::expire_some(&mut tx, expiry_units)?;
     purge::purge_some(&mut tx, purged_messages)?;
-    Ok((reply, tx.commit()))
+    Ok(ApplyResult {
+        reply: reply.encode(),
+        space_changes: std::mem::take(&mut tx.space_changes),
+        change_notifications: tx.commit(),
+    })
 }
 
 /// Applies the piggybacked confirmations, then delivers a message. Adds the command's budget for

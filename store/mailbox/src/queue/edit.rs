@@ -353,7 +353,7 @@ impl<'a> QueueEdit<'a> {
         self.summary.bytes -= u64::from(message.size);
         self.delete(key::message_age(message.envelope.received.0, of));
         self.delete(key::message(of));
-        body::release_reference(self.view, self.now, &message.hash)
+        body::release_reference(self.view, self.now, &message.hash).map(drop)
     }
 
     /// Removes a delivery job from its claim. Removing a claim's last job also deletes the claim.

@@ -112,6 +112,7 @@ impl StateMachine for MetaStateMachine {
         Ok(ApplyResult {
             reply: reply.encode(),
             change_notifications: touched,
+            space_changes: Vec::new(),
         })
     }
 

@@ -45,8 +45,9 @@ pub(super) async fn upload(
     });
     let file = match server.uploads.store(user.account, size, pieces).await {
         Ok(file) => file,
-        Err(UploadError::Store(StoreError::Full(_))) => {
-            return Err(Problem::new(507, "the server has no space for the file"));
+        Err(UploadError::Store(StoreError::Full(why))) => {
+            let detail = format!("the server has no space for the file: {why}");
+            return Err(Problem::new(507, &detail));
         }
         Err(UploadError::Store(error)) => return Err(Problem::unavailable(&error)),
         Err(UploadError::Interrupted(why)) => return Err(Problem::new(400, &why)),

@@ -14,12 +14,17 @@ use crate::client::rig::{
 };
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
-use mailrook_cluster::{CommitPosition, ConsensusGroup, Node, NodeOptions, RaftRole};
-use mailrook_mailbox::{MailboxRef, MaildropLockAction, MaildropLockCommand, MaildropLockHolder};
+use mailrook_cluster::{
+    CommitPosition, ConsensusGroup, FreeSpaceSource, Node, NodeEnvironment, NodeOptions, RaftRole,
+};
+use mailrook_mailbox::{
+    AccountOperation, CommandRefusal, MailboxRef, MaildropLockAction, MaildropLockCommand,
+    MaildropLockHolder,
+};
 use mailrook_meta::{MetaAnswer, MetaQuery};
 use mailrook_store_api::{
-    AccountDirectory, AppendRequest, MaildropLockOutcome, Mailstore, StallObserver, StoreError,
-    with_stall_observer,
+    AccountDirectory, AppendRequest, DeliveryRequest, MailboxRecipient, MaildropLockOutcome,
+    Mailstore, PreparedMessage, StallObserver, StoreError, with_stall_observer,
 };
 use mailrook_store_client::{
     KnownPeers, StoreClient, StoreClientDependencies, StoreClientOptions, state_machine_factory,
@@ -67,6 +72,17 @@ struct Cluster {
     hub: MemoryNetworkHub,
     dirs: BTreeMap<NodeId, tempfile::TempDir>,
     members: BTreeMap<NodeId, Member>,
+    disk: Disk,
+}
+
+/// Free space that all nodes report.
+#[derive(Clone, Copy)]
+struct Disk(u64);
+
+impl FreeSpaceSource for Disk {
+    fn free_bytes(&self) -> std::io::Result<u64> {
+        Ok(self.0)
+    }
 }
 
 fn options(dir: &std::path::Path) -> NodeOptions {
@@ -87,6 +103,10 @@ impl Drop for Cluster {
 impl Cluster {
     /// Starts `copies` nodes with replicas of all groups, and `more` nodes without any.
     async fn new(copies: usize, more: usize) -> Cluster {
+        Cluster::with_disk(copies, more, Disk(1 << 40)).await
+    }
+
+    async fn with_disk(copies: usize, more: usize, disk: Disk) -> Cluster {
         let first = tempfile::tempdir().unwrap();
         let founder = Node::open(options(first.path()), state_machine_factory())
             .await
@@ -98,6 +118,7 @@ impl Cluster {
             hub: MemoryNetworkHub::default(),
             dirs: BTreeMap::from([(id, first)]),
             members: BTreeMap::new(),
+            disk,
         };
         for number in 1..(copies + more) as u64 {
             let dir = tempfile::tempdir().unwrap();
@@ -135,7 +156,10 @@ impl Cluster {
         options.network = Some(network.clone());
         let begun = Instant::now();
         let node = loop {
-            match Node::open(options.clone(), state_machine_factory()).await {
+            let environment = NodeEnvironment::default().with_disk_space(self.disk);
+            match Node::open_with_environment(options.clone(), state_machine_factory(), environment)
+                .await
+            {
                 Ok(node) => break Arc::new(node),
                 // A dropped node closes its files a little later.
                 Err(_) if begun.elapsed() < PATIENCE => {
@@ -539,6 +563,120 @@ async fn giant_headers_can_be_read_through_every_node() {
         }
         assert_eq!(count, MESSAGES, "at {id}");
         assert!(bytes > ITEM_BYTES_MAX, "one answer could hold it");
+    }
+    cluster.end().await;
+}
+
+/// Appends a draft to a mailbox, and expunges it.
+async fn save_and_expunge(
+    client: &StoreClient,
+    account: AccountId,
+    mailbox: &str,
+    draft: &Arc<PreparedMessage>,
+) -> Result<(), CommandRefusal> {
+    let mut sequence = client.open_operation_sequence().await.unwrap();
+    let append = AppendRequest {
+        mailbox: MailboxRef::Name(MailboxName::parse(mailbox).unwrap()),
+        messages: vec![(Arc::clone(draft), Flags::default(), Timestamp(0))],
+    };
+    let saved = client
+        .append(&mut sequence, account, append)
+        .await
+        .unwrap()?;
+    let remove = AccountOperation::Remove {
+        mailbox: saved.mailbox,
+        uids: saved.uids,
+    };
+    client
+        .execute_operation(&mut sequence, account, remove)
+        .await
+        .unwrap()
+        .map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn draft_loop_is_limited_through_every_node_and_after_a_failover() {
+    // The allowance is 5 MB.
+    let mut cluster = Cluster::with_disk(3, 1, Disk(20_000_000)).await;
+    let front = cluster.members[&NodeId(3)].client.clone();
+    let looping = add_account(&front, "looping").await;
+    let careless = add_account(&front, "careless").await;
+    let quiet = add_account(&front, "quiet").await;
+    let lines: Vec<String> = (0..100_000)
+        .map(|_| format!("{:016x}", rand::random::<u64>()))
+        .collect();
+    let text = format!("Subject: 1.8 MB\r\n\r\n{}\r\n", lines.join("\r\n"));
+    let draft = Arc::new(PreparedMessage::new(text.as_bytes()).unwrap());
+    for _ in 0..3 {
+        save_and_expunge(&front, looping, "INBOX", &draft)
+            .await
+            .unwrap();
+        // Its chunks stay on the disk too.
+        let refused = save_and_expunge(&front, careless, "missing", &draft).await;
+        assert_eq!(refused, Err(CommandRefusal::NoSuchMailbox));
+    }
+    for has_failed_over in [false, true] {
+        if has_failed_over {
+            let leader = cluster.until_led(ShardId(1)).await;
+            cluster.crash(leader);
+        }
+        for Member { client, .. } in cluster.members.values() {
+            for account in [looping, careless] {
+                append(client, account, "small").await.unwrap();
+                let refused = save_and_expunge(client, account, "INBOX", &draft).await;
+                let text = refused.unwrap_err().to_string();
+                assert!(text.contains("not freed yet; try again in"), "{text}");
+            }
+        }
+    }
+    save_and_expunge(&front, quiet, "INBOX", &draft)
+        .await
+        .unwrap();
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn jmap_drafts_count_as_uploads_and_incoming_mail_does_not() {
+    let cluster = Cluster::with_disk(1, 0, Disk(20_000_000)).await;
+    let client = cluster.members.values().next().unwrap().client.clone();
+    let text = format!(
+        "Subject: 6 MB\r\n\r\n{}",
+        format!("{:98}\r\n", "x").repeat(60_000)
+    );
+    let large = Arc::new(PreparedMessage::new(text.as_bytes()).unwrap());
+    let trash = MailboxName::parse("Trash").unwrap();
+    for (name, prefix) in [("writer", ""), ("reader", "Return-Path: <>\r\n")] {
+        let account = add_account(&client, name).await;
+        let mut sequence = client.open_operation_sequence().await.unwrap();
+        let delivery = DeliveryRequest {
+            message: Arc::clone(&large),
+            received: Timestamp(0),
+            key: None,
+            begun: None,
+            recipients: vec![MailboxRecipient {
+                account,
+                mailbox: Some(trash.clone()),
+                instead_of: None,
+                prefix: Bytes::from(prefix),
+                flags: Flags::default(),
+            }],
+            confirmed_acks: Vec::new(),
+        };
+        client
+            .deliver(&mut sequence, delivery)
+            .await
+            .unwrap()
+            .remove(0)
+            .unwrap();
+        let delete = AccountOperation::DeleteMailbox(trash.clone());
+        client
+            .execute_operation(&mut sequence, account, delete)
+            .await
+            .unwrap()
+            .unwrap();
+        client.remove_expired().await.unwrap();
+        let checked = client.check_upload(account, 1 << 20).await.unwrap();
+        assert_eq!(checked.is_err(), name == "writer");
     }
     cluster.end().await;
 }

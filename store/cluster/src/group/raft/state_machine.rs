@@ -1,20 +1,28 @@
 //! Adapts a group's state machine to openraft's storage interface.
+//!
+//! Committed entries are applied in parts of bounded cost, which is counted in records so that
+//! simulations are deterministic. A large command never shares a part with earlier ones, and runs on
+//! a blocking thread.
 
 use std::{
     io,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
+    time::Duration,
 };
 
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
-use mailrook_kv::{ApplyError, KvError, KvWriteBatch, ReadView, StateMachine, WriteOverlay};
+use mailrook_kv::{
+    ApplyError, CostLimitedView, KvError, KvWriteBatch, ReadView, SpaceChange, StateMachine,
+    WriteOverlay,
+};
 use mailrook_types::ShardId;
 use openraft::{
     EntryPayload, OptionalSend,
     storage::{EntryResponder, RaftStateMachine},
 };
-use tokio::sync::broadcast;
+use tokio::{sync::broadcast, time::Instant};
 
 use super::{
     group_log::GroupLog,
@@ -25,6 +33,7 @@ use super::{
 use crate::{
     FaultInjection, GroupChange,
     disk_reserve::{DiskReserve, DiskSpaceWait},
+    group::apply_progress::ApplyProgress,
     simulation::run_blocking,
     state::{AppliedState, GroupStateStore, ProgressView},
 };
@@ -35,6 +44,20 @@ const BATCH_COMMANDS_MAX: usize = 512;
 
 /// Maximum total size of the commands in one write.
 const BATCH_BYTES_MAX: usize = 4 << 20;
+
+/// Cost above which a command is large, in scanned records of about a microsecond each.
+const COMMAND_COST_MAX: u32 = 2048;
+
+/// Cost after which a part ends, and the worker yields.
+const PART_COST_MAX: u32 = 4096;
+
+/// Cost of a command apart from its reads.
+const COMMAND_BASE_COST: u32 = 16;
+
+/// Time per key for which the commit of a large command counts as progress, because RocksDB reports
+/// none. It allows for a machine whose cores are all busy.
+const COMMIT_TIME_PER_KEY: Duration = Duration::from_micros(100);
+const COMMIT_TIME_MAX: Duration = Duration::from_secs(30);
 
 const REPLICA_BEING_ADDED: &str =
     "the command cannot be skipped while a replica is being added to the group";
@@ -47,17 +70,37 @@ pub(crate) struct GroupStateMachine {
     pub(super) state_machine: Arc<dyn StateMachine>,
     pub(super) state: Arc<GroupStateStore>,
     pub(super) log: GroupLog,
+    pub(super) progress: Arc<ApplyProgress>,
     pub(super) replica_state: Arc<ReplicaState>,
     pub(super) changes: broadcast::Sender<GroupChange>,
     pub(super) reserve: Arc<DiskReserve>,
     pub(super) fault_injection: Option<FaultInjection>,
 }
 
-/// Result of an applied batch.
+/// Result of the applied part of a batch, which has at least its first entry.
 #[derive(Default)]
 struct BatchResult {
     replies: Vec<Bytes>,
     changed_keys: Vec<(u64, u64)>,
+    space_changes: Vec<SpaceChange>,
+    cost: u32,
+    time: Duration,
+}
+
+/// Part of a batch that is executed, but not written yet.
+struct ExecutedPart {
+    writes: KvWriteBatch,
+    applied: AppliedState,
+    outcome: BatchResult,
+}
+
+/// Result of an attempt on a runtime worker.
+enum InlineApply {
+    Applied(BatchResult),
+    /// Nothing was changed, because of a cache miss or a write stall.
+    NeedsDisk,
+    /// Nothing was changed, because the first command is large.
+    TooLarge,
 }
 
 /// Reason why a batch was not applied.
@@ -93,7 +136,7 @@ impl From<KvError> for ApplyFailure {
 }
 
 impl GroupStateMachine {
-    /// Applies an entire batch, then responds to the proposers.
+    /// Applies an entire batch, and responds to the proposers.
     ///
     /// A quorum of other nodes may commit the batch before it is durable locally, so this first
     /// waits for the local log. The state can be flushed at any time, and must never be ahead of
@@ -103,9 +146,17 @@ impl GroupStateMachine {
             return Ok(());
         };
         self.log.wait_durable(&last).await;
+        while !batch.is_empty() {
+            self.apply_part(batch, last).await?;
+        }
+        Ok(())
+    }
+
+    /// Applies the first entries of a batch that ends at `last`, and removes them from it.
+    async fn apply_part(&self, batch: &mut Vec<Responder>, last: LogId) -> Result<(), io::Error> {
         match self.apply_when_space(batch).await {
             Ok(outcome) => {
-                self.complete_batch(&last, batch.drain(..), outcome);
+                self.complete_part(batch, outcome).await;
                 Ok(())
             }
             Err(ApplyFailure::Damaged { cause, .. }) if !self.replica_state.is_sole_voter() => {
@@ -136,20 +187,27 @@ impl GroupStateMachine {
         for (entry, responder) in batch.drain(..) {
             // A command's responder is dropped, so its proposer retries on the next leader.
             if let (EntryPayload::Membership(_), Some(responder)) = (entry.payload, responder) {
-                responder.send(CommandOutcome::Applied(Bytes::new()));
+                responder.send(CommandOutcome::Applied(Bytes::new(), Duration::ZERO));
             }
         }
     }
 
-    /// Applies a batch, first waiting for disk space if the disk is full.
+    /// Applies a part of a batch, first waiting for disk space if the disk is full.
     async fn apply_when_space(&self, batch: &[Responder]) -> Result<BatchResult, ApplyFailure> {
         let mut space_wait = None;
         loop {
-            match self.apply_commands(batch).await {
+            let start = Instant::now();
+            let applied = self.apply_commands(batch).await;
+            let time = start.elapsed();
+            let was_large = applied
+                .as_ref()
+                .is_ok_and(|part| part.cost > COMMAND_COST_MAX);
+            self.progress.record_batch(time, was_large);
+            match applied {
                 Err(ApplyFailure::DiskFull(cause)) if !self.reserve.is_stopped() => {
                     self.wait_for_space(&mut space_wait, &cause).await;
                 }
-                outcome => return outcome,
+                applied => return applied.map(|part| BatchResult { time, ..part }),
             }
         }
     }
@@ -161,18 +219,24 @@ impl GroupStateMachine {
         tokio::time::sleep(space_wait.next_retry_delay()).await;
     }
 
-    fn complete_batch(
-        &self,
-        last: &LogId,
-        batch: impl Iterator<Item = Responder>,
-        outcome: BatchResult,
-    ) {
-        self.replica_state.record_applied(last);
+    /// Removes the applied entries from the batch, and responds to their proposers.
+    async fn complete_part(&self, batch: &mut Vec<Responder>, outcome: BatchResult) {
+        let count = outcome.replies.len();
+        self.replica_state
+            .record_applied(&batch[count - 1].0.log_id);
+        self.reserve
+            .unfreed
+            .record(self.shard(), &outcome.space_changes);
         self.publish_changes(outcome.changed_keys);
-        for ((_, responder), reply) in batch.zip(outcome.replies) {
+        let time_each = outcome.time / count as u32;
+        for ((_, responder), reply) in batch.drain(..count).zip(outcome.replies) {
             if let Some(responder) = responder {
-                responder.send(CommandOutcome::Applied(reply));
+                responder.send(CommandOutcome::Applied(reply, time_each));
             }
+        }
+        // More batches may be ready, and tokio would preempt this task only after 128 of them.
+        if !batch.is_empty() || outcome.cost >= PART_COST_MAX / 16 {
+            tokio::task::yield_now().await;
         }
     }
 
@@ -204,7 +268,8 @@ impl GroupStateMachine {
             };
             let (position, cause) = match self.apply_when_space(&batch).await {
                 Ok(outcome) => {
-                    self.complete_batch(&last, batch.into_iter(), outcome);
+                    self.complete_part(&mut batch, outcome).await;
+                    pending.push(batch);
                     continue;
                 }
                 Err(ApplyFailure::Damaged { position, cause })
@@ -270,57 +335,98 @@ impl GroupStateMachine {
         self.log.shard()
     }
 
-    /// Applies a batch on this thread or, if that would wait for the disk, again on another.
+    /// Applies a part of a batch on this thread or, if that would take long, again on another.
     async fn apply_commands(&self, batch: &[Responder]) -> Result<BatchResult, ApplyFailure> {
-        if let Some(outcome) = self.try_apply(batch)? {
-            return Ok(outcome);
-        }
+        let is_large = match self.try_apply(batch)? {
+            InlineApply::Applied(outcome) => return Ok(outcome),
+            InlineApply::NeedsDisk => false,
+            InlineApply::TooLarge => true,
+        };
         let machine = self.clone();
         let entries: Vec<Entry> = batch.iter().map(|(entry, _)| entry.clone()).collect();
-        let applied = run_blocking(move || machine.apply_blocking(&entries)).await;
+        let applied = run_blocking(move || machine.apply_blocking(&entries, is_large)).await;
         applied.map_err(|error| ApplyFailure::Failed(error.to_string()))?
     }
 
-    /// Returns `None`, and changes nothing, after a cache miss or during a write stall.
-    fn try_apply(&self, batch: &[Responder]) -> Result<Option<BatchResult>, ApplyFailure> {
-        let operation = self.state.timers.apply.start();
-        let entries = batch
-            .iter()
-            .map(|(entry, _)| entry)
-            .inspect(|_| operation.progress());
+    fn try_apply(&self, batch: &[Responder]) -> Result<InlineApply, ApplyFailure> {
+        let _operation = self.state.timers.apply.start();
+        let entries = batch.iter().map(|(entry, _)| entry);
         let executed = self
             .state
-            .try_read_latest(|view| catch_panic(|| self.execute(view, entries)))?;
-        let Some((writes, applied, outcome)) = executed.transpose()? else {
-            return Ok(None);
-        };
-        Ok(self.state.try_commit(writes, applied)?.then_some(outcome))
+            .try_read_latest(|view| self.execute_small(view, entries))?;
+        Ok(match executed.transpose()? {
+            None => InlineApply::NeedsDisk,
+            Some(None) => InlineApply::TooLarge,
+            Some(Some(part)) => match self.state.try_commit(part.writes, part.applied)? {
+                true => InlineApply::Applied(part.outcome),
+                false => InlineApply::NeedsDisk,
+            },
+        })
     }
 
-    fn apply_blocking(&self, entries: &[Entry]) -> Result<BatchResult, ApplyFailure> {
+    /// `is_large` is true if the first command is already known to be large.
+    fn apply_blocking(
+        &self,
+        entries: &[Entry],
+        is_large: bool,
+    ) -> Result<BatchResult, ApplyFailure> {
         let operation = &self.state.timers.apply.start();
         let tables = self.state.store()?;
         let view = ProgressView {
             view: &*tables,
             operation,
         };
-        let (writes, applied, outcome) = catch_panic(|| self.execute(&view, entries.iter()))?;
-        self.state.commit(writes, applied)?;
-        Ok(outcome)
+        let part = if !is_large && let Some(part) = self.execute_small(&view, entries.iter())? {
+            part
+        } else {
+            self.progress.record_large_command();
+            let unlimited = CostLimitedView::new(&view, u32::MAX);
+            let part = catch_panic(|| self.execute(&unlimited, entries.iter().take(1)))?;
+            let keys = u32::try_from(part.writes.len()).unwrap_or(u32::MAX);
+            operation.allow(COMMIT_TIME_MAX.min(COMMIT_TIME_PER_KEY * keys));
+            part
+        };
+        self.state.commit(part.writes, part.applied)?;
+        Ok(part.outcome)
     }
 
-    /// Computes the writes and results of entries, without side effects.
-    fn execute<'a>(
+    /// Executes a part that ends before the first large command; `None` if it would be empty.
+    fn execute_small<'a>(
         &self,
         tables: &dyn ReadView,
+        entries: impl Iterator<Item = &'a Entry> + Clone,
+    ) -> Result<Option<ExecutedPart>, ApplyFailure> {
+        let mut count = usize::MAX;
+        while count > 0 {
+            let limited = CostLimitedView::new(tables, COMMAND_COST_MAX);
+            let mut started = 0;
+            let part = entries.clone().take(count).inspect(|_| started += 1);
+            let executed = catch_panic(|| self.execute(&limited, part));
+            if !limited.is_exhausted() {
+                return executed.map(Some);
+            }
+            // The overlay has partial writes of the large command, so those before it run again.
+            count = started - 1;
+        }
+        Ok(None)
+    }
+
+    /// Computes the writes and results of entries up to [`PART_COST_MAX`], without side effects. The
+    /// result is invalid if `tables` is exhausted.
+    fn execute<'a>(
+        &self,
+        tables: &CostLimitedView<'_>,
         entries: impl Iterator<Item = &'a Entry>,
-    ) -> Result<(KvWriteBatch, AppliedState, BatchResult), ApplyFailure> {
+    ) -> Result<ExecutedPart, ApplyFailure> {
         // Nothing else writes to the store while the overlay reads it.
-        let mut view = WriteOverlay::new(tables);
+        let mut view = WriteOverlay::new(tables as &dyn ReadView);
         let mut applied = self.state.applied();
         let mut outcome = BatchResult::default();
         for (position, entry) in entries.enumerate() {
-            let reply = self.apply_entry(&mut view, &mut applied, entry, &mut outcome.changed_keys);
+            let reply = self.apply_entry(&mut view, &mut applied, entry, &mut outcome);
+            if tables.is_exhausted() {
+                break;
+            }
             let reply = reply.map_err(|error| match error {
                 ApplyError::Kv(KvError::Damaged(cause)) => {
                     ApplyFailure::Damaged { position, cause }
@@ -330,8 +436,17 @@ impl GroupStateMachine {
             })?;
             outcome.replies.push(reply);
             applied.log_id = Some(entry.log_id);
+            let read_cost = tables.restart(COMMAND_COST_MAX);
+            outcome.cost = read_cost.saturating_add(outcome.cost + COMMAND_BASE_COST);
+            if outcome.cost >= PART_COST_MAX {
+                break;
+            }
         }
-        Ok((view.into_batch(), applied, outcome))
+        Ok(ExecutedPart {
+            writes: view.into_batch(),
+            applied,
+            outcome,
+        })
     }
 
     fn apply_entry(
@@ -339,7 +454,7 @@ impl GroupStateMachine {
         view: &mut mailrook_kv::StateView<'_>,
         applied: &mut AppliedState,
         entry: &Entry,
-        changed_keys: &mut Vec<(u64, u64)>,
+        batch: &mut BatchResult,
     ) -> Result<Bytes, ApplyError> {
         match &entry.payload {
             EntryPayload::Blank => {}
@@ -355,7 +470,8 @@ impl GroupStateMachine {
                 let outcome = self
                     .state_machine
                     .apply(view, applied.time_ms, &command.bytes)?;
-                changed_keys.extend(outcome.change_notifications);
+                batch.changed_keys.extend(outcome.change_notifications);
+                batch.space_changes.extend(outcome.space_changes);
                 return Ok(outcome.reply.into());
             }
         }

@@ -190,6 +190,12 @@ impl<'a> GarbageCollector<'a> {
             urgency = urgency.max(Urgency::Forced);
         }
         let is_full = inner.reserve.is_full();
+        // An account at its upload limit gets a new allowance every hour, so reclaim the last one.
+        let is_short = is_full
+            || inner
+                .unfreed_mail(group.shard())
+                .iter()
+                .any(|mail| mail.is_limited);
         // A replica that is catching up shares its files with the staging store, so rewriting them
         // would double their size.
         if !is_full && forced_index.is_none() && group.catch_up_status().is_some() {
@@ -203,7 +209,7 @@ impl<'a> GarbageCollector<'a> {
             .room_bytes()
             .saturating_sub(group.state().retained_bytes()?);
         if urgency < Urgency::Forced
-            && let Some(written) = self.collect(group, is_full, room_bytes)?
+            && let Some(written) = self.collect(group, is_short, room_bytes)?
         {
             return Ok(Step::Collected(written));
         }
@@ -226,7 +232,7 @@ impl<'a> GarbageCollector<'a> {
         // blocked.
         if urgency >= Urgency::Forced
             && !matches!(step, Ok(ErasureStep::Wrote(_)))
-            && let Some(written) = self.collect(group, is_full, room_bytes)?
+            && let Some(written) = self.collect(group, is_short, room_bytes)?
         {
             return Ok(Step::Collected(written));
         }
@@ -238,11 +244,11 @@ impl<'a> GarbageCollector<'a> {
     fn collect(
         &mut self,
         group: &RaftGroup,
-        is_full: bool,
+        is_short: bool,
         room_bytes: u64,
     ) -> Result<Option<u64>, CompactionError> {
         let state = group.state();
-        let percent = match is_full {
+        let percent = match is_short {
             true => GARBAGE_PERCENT_WHEN_FULL,
             false => GARBAGE_PERCENT,
         };
@@ -276,7 +282,7 @@ impl<'a> GarbageCollector<'a> {
         // learn that the leader's state has shrunk.
         let is_awaited =
             self.inner.snapshots.is_refused(group.shard()) && state.has_body_tombstones()?;
-        let for_full_disk = ((is_full || is_awaited) && is_old).then_some(KeySpace::Body);
+        let for_full_disk = ((is_short || is_awaited) && is_old).then_some(KeySpace::Body);
         let Some(space) = for_full_disk.or(state.space_with_tombstones()?) else {
             return unchanged;
         };

@@ -1,10 +1,11 @@
 //! State machine that stores its commands, and can be made to fail.
 
-use std::sync::Arc;
+use std::{path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use mailrook_kv::{
     ApplyError, ApplyResult, BodyKeyDecoder, KeySpace, KvError, ReadView, StateMachine, StateView,
+    WorkEstimate,
 };
 
 use super::StateMachineFactory;
@@ -20,6 +21,8 @@ pub(super) const TIME: u64 = u64::MAX - 2;
 pub(super) const READ_FIRST: u64 = u64::MAX - 3;
 /// Key of a command that deletes the key that is its value.
 pub(super) const DELETE: u64 = u64::MAX - 10;
+/// Key of a large command of account 1. It keeps reading while the path in its value exists.
+pub(super) const LARGE: u64 = u64::MAX - 20;
 
 const COUNT: &[u8] = b"count";
 
@@ -41,6 +44,7 @@ impl StateMachine for Toy {
                 view.delete(KeySpace::Index, value.clone());
                 view.delete(KeySpace::Body, std::mem::take(&mut value));
             }
+            LARGE => read_while_exists(view, Path::new(str::from_utf8(&value).unwrap()))?,
             TIME => value = time_ms.to_be_bytes().to_vec(),
             _ => {}
         }
@@ -59,6 +63,7 @@ impl StateMachine for Toy {
         Ok(ApplyResult {
             reply: count.to_be_bytes().to_vec(),
             change_notifications: vec![(number, count)],
+            space_changes: Vec::new(),
         })
     }
 
@@ -67,9 +72,31 @@ impl StateMachine for Toy {
         command.len() == size_of::<u64>()
     }
 
+    fn estimate_work(&self, _view: &dyn ReadView, command: &[u8]) -> WorkEstimate {
+        match command.starts_with(&LARGE.to_be_bytes()) {
+            true => WorkEstimate {
+                account: Some(1),
+                kind: "COPY",
+                items: 10_000,
+            },
+            false => WorkEstimate::default(),
+        }
+    }
+
     fn body_key_decoder(&self) -> Option<BodyKeyDecoder> {
         Some(|key, _| Ok(Vec::from_iter((key != COUNT).then(|| key.to_vec()))))
     }
+}
+
+/// Reads cached records, for half a minute at most.
+fn read_while_exists(view: &dyn ReadView, path: &Path) -> Result<(), KvError> {
+    for _ in (0..1500).take_while(|_| path.exists()) {
+        for _ in 0..600 {
+            view.get(KeySpace::Index, b"absent")?;
+        }
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    Ok(())
 }
 
 pub(super) fn machines() -> StateMachineFactory {

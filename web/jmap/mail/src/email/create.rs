@@ -79,6 +79,11 @@ impl MailAccount<'_> {
             .as_deref()
             .and_then(<[_]>::first)
             .ok_or_else(unknown)?;
+        let store = &*self.methods.store;
+        let checked = store.check_upload(account, email.raw.len() as u64).await;
+        checked
+            .map_err(store_set_error)?
+            .map_err(|refusal| refusal_error(&refusal))?;
         let message = prepare(email.raw).await.map_err(store_set_error)?;
         let delivery = DeliveryRequest {
             message: Arc::new(message),
@@ -94,7 +99,6 @@ impl MailAccount<'_> {
             }],
             confirmed_acks: Vec::new(),
         };
-        let store = &*self.methods.store;
         let mut sequence = store
             .open_operation_sequence()
             .await

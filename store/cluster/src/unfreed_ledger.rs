@@ -1,0 +1,258 @@
+//! Accounting of expunged mail that is still on the disk, and the upload limit that follows from it.
+//!
+//! Every replica records what it applies, so a new leader knows as much as the old one. Nothing is
+//! stored: after a restart, an account has a new allowance from the space that is then left.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use mailrook_kv::{SpaceChange, SpaceCharge};
+use mailrook_types::{AccountId, ShardId};
+use parking_lot::Mutex;
+
+/// Charges that expire within this time of each other are merged, which bounds an account's periods.
+const PERIOD_MS: i64 = 5 * 60_000;
+
+/// Charges that expire later than this were stamped by a clock that ran ahead, and are ignored.
+const CHARGE_MS_MAX: i64 = 2 * 3_600_000;
+
+/// An account may waste a quarter of the headroom. With the copy in the Raft log, that is half.
+const HEADROOM_DIVISOR: u64 = 4;
+
+/// Allowance on any disk: an hour of autosaved text.
+const ALLOWANCE_BYTES_MIN: u64 = 1 << 20;
+
+/// Uploads up to this size, such as drafts without attachments, have twice the allowance.
+const SMALL_UPLOAD_BYTES: u64 = 128 << 10;
+
+/// Expunged mail of one account that is not yet freed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnfreedMail {
+    /// Account that expunged it.
+    pub account: AccountId,
+    /// Uncompressed size.
+    pub bytes: u64,
+    /// Time until all of it has expired.
+    pub expires_in: Duration,
+    /// True if the account has exceeded its allowance on this node.
+    pub is_limited: bool,
+}
+
+/// Recent uploads and expunges on the replicas of one node.
+///
+/// `headroom` is the free space above the reserve, in bytes.
+#[derive(Default)]
+pub(crate) struct UnfreedLedger {
+    accounts: Mutex<BTreeMap<(ShardId, u64), Vec<Period>>>,
+}
+
+/// Charges with similar expiry times. An account's periods are in the order of their creation.
+struct Period {
+    first_expiry_ms: i64,
+    last_expiry_ms: i64,
+    /// Latest expiry of the released bytes.
+    released_expiry_ms: i64,
+    uploaded: u64,
+    released: u64,
+}
+
+impl UnfreedLedger {
+    /// Records the effects of committed commands.
+    pub(crate) fn record(&self, shard: ShardId, changes: &[SpaceChange]) {
+        if changes.is_empty() {
+            return;
+        }
+        let mut accounts = self.accounts.lock();
+        for change in changes {
+            match change {
+                SpaceChange::Uploaded(charge) => {
+                    let periods = accounts.entry((shard, charge.account)).or_default();
+                    period_for(periods, charge).uploaded += charge.bytes;
+                }
+                SpaceChange::Released(charge) => {
+                    let periods = accounts.entry((shard, charge.account)).or_default();
+                    let period = period_for(periods, charge);
+                    period.released += charge.bytes;
+                    period.released_expiry_ms = charge.expires_ms;
+                }
+                SpaceChange::Freed { expires_ms } => accounts
+                    .range_mut((shard, 0)..=(shard, u64::MAX))
+                    .flat_map(|(_, periods)| periods)
+                    .filter(|period| period.released_expiry_ms <= *expires_ms)
+                    .for_each(|period| period.released = 0),
+            }
+        }
+    }
+
+    /// Time until the account may upload `bytes`; `None` if it may now.
+    pub(crate) fn upload_delay(
+        &self,
+        shard: ShardId,
+        account: AccountId,
+        bytes: u64,
+        headroom: u64,
+        now_ms: i64,
+    ) -> Option<Duration> {
+        let mut accounts = self.accounts.lock();
+        let periods = accounts.get_mut(&(shard, account.0))?;
+        drop_expired(periods, now_ms);
+        let factor = if bytes <= SMALL_UPLOAD_BYTES { 2 } else { 1 };
+        let allowed = factor * allowance(headroom);
+        let last_excess = (0..periods.len())
+            .take_while(|from| churn(&periods[*from..]) > allowed)
+            .last()?;
+        Some(time_until(periods[last_excess].last_expiry_ms, now_ms))
+    }
+
+    /// Lists the accounts of a shard that have unfreed mail, and forgets expired charges.
+    pub(crate) fn list(&self, shard: ShardId, headroom: u64, now_ms: i64) -> Vec<UnfreedMail> {
+        let mut accounts = self.accounts.lock();
+        let (mut listed, mut idle) = (Vec::new(), Vec::new());
+        for (key, periods) in accounts.range_mut((shard, 0)..=(shard, u64::MAX)) {
+            drop_expired(periods, now_ms);
+            if periods.is_empty() {
+                idle.push(*key);
+            } else if let Some(last) = periods.iter().rfind(|period| period.released > 0) {
+                listed.push(UnfreedMail {
+                    account: AccountId(key.1),
+                    bytes: periods.iter().map(|period| period.released).sum(),
+                    expires_in: time_until(last.released_expiry_ms, now_ms),
+                    is_limited: churn(periods) > allowance(headroom),
+                });
+            }
+        }
+        for key in idle {
+            accounts.remove(&key);
+        }
+        listed
+    }
+}
+
+fn period_for<'a>(periods: &'a mut Vec<Period>, charge: &SpaceCharge) -> &'a mut Period {
+    let expires_ms = charge.expires_ms;
+    let age_ms = |period: &Period| expires_ms.saturating_sub(period.first_expiry_ms);
+    if periods
+        .last()
+        .is_none_or(|last| !(0..PERIOD_MS).contains(&age_ms(last)))
+    {
+        periods.retain(|period| (0..CHARGE_MS_MAX).contains(&age_ms(period)));
+        periods.push(Period {
+            first_expiry_ms: expires_ms,
+            last_expiry_ms: expires_ms,
+            released_expiry_ms: expires_ms,
+            uploaded: 0,
+            released: 0,
+        });
+    }
+    let last = periods.len() - 1;
+    periods[last].last_expiry_ms = expires_ms;
+    &mut periods[last]
+}
+
+fn drop_expired(periods: &mut Vec<Period>, now_ms: i64) {
+    periods.retain(|period| {
+        (1..CHARGE_MS_MAX).contains(&period.last_expiry_ms.saturating_sub(now_ms))
+    });
+}
+
+/// Unfreed bytes, up to the amount uploaded: deleting old mail takes no new space.
+fn churn(periods: &[Period]) -> u64 {
+    let uploaded: u64 = periods.iter().map(|period| period.uploaded).sum();
+    let released: u64 = periods.iter().map(|period| period.released).sum();
+    released.min(uploaded)
+}
+
+fn allowance(headroom: u64) -> u64 {
+    (headroom / HEADROOM_DIVISOR).max(ALLOWANCE_BYTES_MIN)
+}
+
+fn time_until(time_ms: i64, now_ms: i64) -> Duration {
+    Duration::from_millis(u64::try_from(time_ms.saturating_sub(now_ms)).unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SHARD: ShardId = ShardId(1);
+    const MB: u64 = 1_000_000;
+    const HOUR_MS: i64 = 3_600_000;
+
+    fn charge(account: u64, bytes: u64, now_ms: i64) -> SpaceCharge {
+        SpaceCharge {
+            account,
+            bytes,
+            expires_ms: now_ms + HOUR_MS,
+        }
+    }
+
+    fn save_and_expunge(ledger: &UnfreedLedger, charge: SpaceCharge) {
+        ledger.record(
+            SHARD,
+            &[SpaceChange::Uploaded(charge), SpaceChange::Released(charge)],
+        );
+    }
+
+    #[test]
+    fn draft_loops_leave_space_for_mail() {
+        for accounts in 1..=3 {
+            for bytes in [100_000, MB, 3 * MB, 9 * MB] {
+                let (ledger, mut headroom) = (UnfreedLedger::default(), 200 * MB);
+                for second in 0..3_600 {
+                    let (account, now_ms) = (second % accounts, second as i64 * 1_000);
+                    if ledger
+                        .upload_delay(SHARD, AccountId(account), bytes, headroom, now_ms)
+                        .is_none()
+                    {
+                        save_and_expunge(&ledger, charge(account, bytes, now_ms));
+                        // Once in the log, and once in the tables.
+                        headroom = headroom.saturating_sub(2 * bytes);
+                    }
+                }
+                assert!(headroom > 40 * MB, "{accounts} x {bytes}: {headroom}");
+            }
+        }
+    }
+
+    #[test]
+    fn limit_needs_a_short_disk_and_ends_when_announced() {
+        let ledger = UnfreedLedger::default();
+        save_and_expunge(&ledger, charge(1, 30 * MB, 0));
+        save_and_expunge(&ledger, charge(1, 30 * MB, HOUR_MS / 2));
+        let delay = |bytes, headroom, now_ms| {
+            ledger.upload_delay(SHARD, AccountId(1), bytes, headroom, now_ms)
+        };
+        assert_eq!(delay(MB, 1_000 * MB, HOUR_MS / 2), None);
+        assert_eq!(delay(1_000, 200 * MB, HOUR_MS / 2), None);
+        assert_eq!(
+            delay(MB, 200 * MB, HOUR_MS / 2),
+            Some(Duration::from_secs(1_800))
+        );
+        assert_eq!(delay(MB, 200 * MB, HOUR_MS), None);
+        assert!(ledger.list(SHARD, 0, 2 * HOUR_MS).is_empty());
+        assert!(ledger.accounts.lock().is_empty());
+    }
+
+    #[test]
+    fn deleting_old_mail_limits_nothing() {
+        let ledger = UnfreedLedger::default();
+        ledger.record(SHARD, &[SpaceChange::Released(charge(1, 5_000 * MB, 0))]);
+        assert_eq!(
+            ledger.upload_delay(SHARD, AccountId(1), MB, 10 * MB, 0),
+            None
+        );
+        assert_eq!(ledger.list(SHARD, 10 * MB, 0)[0].bytes, 5_000 * MB);
+    }
+
+    #[test]
+    fn early_freeing_lifts_the_limit() {
+        let ledger = UnfreedLedger::default();
+        save_and_expunge(&ledger, charge(1, 60 * MB, 0));
+        let freed = [SpaceChange::Freed {
+            expires_ms: HOUR_MS,
+        }];
+        ledger.record(ShardId(2), &freed);
+        assert!(ledger.list(SHARD, 0, 0)[0].is_limited);
+        ledger.record(SHARD, &freed);
+        assert_eq!(ledger.upload_delay(SHARD, AccountId(1), MB, 0, 0), None);
+    }
+}
