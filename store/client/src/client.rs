@@ -12,7 +12,7 @@ use mailrook_cluster::StateMachineFactory;
 use mailrook_kv::StateMachine;
 use mailrook_mailbox::ShardStateMachine;
 use mailrook_meta::{MetaStateMachine, meta_command};
-use mailrook_store_api::{OperationTracker, SearchIndex, StoreError};
+use mailrook_store_api::{OperationTracker, SearchIndex, StoreError, budget::MemoryPool};
 use mailrook_types::{NodeId, ShardId, StoreClientId};
 use tokio::sync::OnceCell;
 
@@ -37,7 +37,8 @@ pub fn state_machine_factory() -> StateMachineFactory {
 pub struct StoreClientOptions {
     /// Timeout of a store call, after which it fails with [`StoreError::Unavailable`]. Protocol
     /// clients wait longer: SMTP clients 10 minutes for the reply to DATA (RFC 5321 §4.5.3.2.6),
-    /// mail clients about one minute.
+    /// mail clients about one minute. A timeout above five seconds restarts while the shard is making
+    /// progress on large commands.
     pub deadline: Duration,
 }
 
@@ -72,6 +73,7 @@ pub(crate) struct Inner {
     pub(crate) loads: AccountLoadTracker,
     pub(crate) email_index: EmailIndexQueue,
     pub(crate) search_index: SearchIndex,
+    pub(crate) memory_pool: MemoryPool,
 }
 
 impl StoreClient {
@@ -119,6 +121,7 @@ impl StoreClient {
                 upload_windows: UploadWindows::default(),
                 loads: AccountLoadTracker::default(),
                 email_index: EmailIndexQueue::default(),
+                memory_pool: MemoryPool::default(),
                 search_index: SearchIndex::default(),
             }),
         }

@@ -6,11 +6,11 @@
 //! [`COST_MAX`] or misses the caches. The abandoned attempt has no effect, as each attempt works on
 //! one snapshot.
 
-use std::{cell::Cell, ops::ControlFlow, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_cluster::{ConsensusGroup, GroupError, RaftRole, simulation};
-use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, ScanStep, SkipVisitor};
+use mailrook_kv::{CostLimitedView, ReadView};
 use mailrook_mailbox::ShardQuery;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -24,9 +24,6 @@ use tokio::{
 /// at most half a millisecond, and the switch adds at most a fifth to longer reads; for a single
 /// message it would add four times the cost of the read.
 const COST_MAX: u32 = 512;
-
-/// Cost of looking up one record by its key.
-const LOOK_UP_COST: u32 = 4;
 
 /// Cost per message of a read that needs more than the index: the message's index record and its
 /// parsed details.
@@ -208,86 +205,18 @@ pub(crate) fn is_long_query(query: &ShardQuery) -> bool {
 
 /// Runs `read` on `state`; `None` if that costs more than [`COST_MAX`].
 fn read_within_cost<T>(state: &dyn ReadView, read: impl FnOnce(&dyn ReadView) -> T) -> Option<T> {
-    let counting = CostLimitedRead {
-        state,
-        left: Cell::new(Some(COST_MAX)),
-    };
-    let result = read(&counting);
-    counting.left.get().is_some().then_some(result)
-}
-
-/// Read view that fails once its reads exceed the cost budget.
-struct CostLimitedRead<'a> {
-    state: &'a dyn ReadView,
-    /// Remaining cost budget; `None` once it is exhausted.
-    left: Cell<Option<u32>>,
-}
-
-impl CostLimitedRead<'_> {
-    fn charge(&self, cost: u32) -> Result<(), KvError> {
-        let left = self.left.get().and_then(|left| left.checked_sub(cost));
-        self.left.set(left);
-        left.map(drop)
-            .ok_or_else(|| KvError::Engine("the read was offloaded".to_owned()))
-    }
-}
-
-impl ReadView for CostLimitedRead<'_> {
-    fn get(&self, space: KeySpace, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
-        self.charge(LOOK_UP_COST)?;
-        self.state.get(space, key)
-    }
-
-    fn scan(
-        &self,
-        space: KeySpace,
-        start: &[u8],
-        end: &[u8],
-        direction: ScanDirection,
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
-    ) -> Result<(), KvError> {
-        self.charge(LOOK_UP_COST)?;
-        let mut paid = Ok(());
-        self.state
-            .scan(space, start, end, direction, &mut |key, value| {
-                paid = self.charge(1);
-                match paid {
-                    Ok(()) => visit(key, value),
-                    Err(_) => ControlFlow::Break(()),
-                }
-            })?;
-        paid
-    }
-
-    fn skip_scan(
-        &self,
-        space: KeySpace,
-        start: &[u8],
-        end: &[u8],
-        direction: ScanDirection,
-        visit: SkipVisitor<'_>,
-    ) -> Result<(), KvError> {
-        self.charge(LOOK_UP_COST)?;
-        let mut paid = Ok(());
-        let mut visit_within_cost = |key: &[u8], value: &[u8]| {
-            let step = self.charge(1).and_then(|()| match visit(key, value) {
-                seek @ ScanStep::Seek(_) => self.charge(LOOK_UP_COST).map(|()| seek),
-                step => Ok(step),
-            });
-            step.unwrap_or_else(|error| {
-                paid = Err(error);
-                ScanStep::Stop
-            })
-        };
-        self.state
-            .skip_scan(space, start, end, direction, &mut visit_within_cost)?;
-        paid
-    }
+    let limited = CostLimitedView::new(state, COST_MAX);
+    let result = read(&limited);
+    (!limited.is_exhausted()).then_some(result)
 }
 
 #[cfg(test)]
 mod tests {
-    use mailrook_kv::{KvStore, KvWriteBatch, MemoryStore};
+    use std::ops::ControlFlow;
+
+    use mailrook_kv::{
+        KeySpace, KvStore, KvWriteBatch, LOOK_UP_COST, MemoryStore, ScanDirection, ScanStep,
+    };
 
     use super::*;
 

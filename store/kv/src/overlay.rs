@@ -36,6 +36,11 @@ impl KvWriteBatch {
         self.writes.insert((space, key), WriteOp::Delete);
     }
 
+    /// Number of keys that are written.
+    pub fn len(&self) -> usize {
+        self.writes.len()
+    }
+
     /// True if the batch has no writes.
     pub fn is_empty(&self) -> bool {
         self.writes.is_empty()

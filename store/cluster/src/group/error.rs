@@ -39,6 +39,9 @@ pub enum GroupError {
         /// Human-readable reason.
         cause: String,
     },
+    /// Too many large commands are waiting for their turn. The command was not proposed.
+    #[error("the shard is overloaded: too many large commands are waiting, try again later")]
+    Overloaded,
     /// The request timed out. Reads can safely be retried.
     #[error("the request timed out")]
     Timeout,

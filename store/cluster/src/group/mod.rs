@@ -1,6 +1,9 @@
 //! Raft group, which orders the commands of one state machine and replicates them to a quorum.
 
+mod admission;
+mod apply_progress;
 mod error;
+mod load;
 pub(crate) mod raft;
 mod status;
 mod watch;
@@ -11,6 +14,7 @@ use mailrook_kv::ReadView;
 use mailrook_types::{NodeId, ShardId};
 
 pub use error::GroupError;
+pub use load::{AccountWork, GroupLoad};
 pub use status::{GroupStatus, RaftRole, ReplicationProgress};
 pub use watch::{GroupChange, GroupWatch};
 
@@ -27,8 +31,9 @@ pub trait ConsensusGroup: Send + Sync + 'static {
     /// Proposes `command`, waits until it is durable on a quorum and applied locally, and returns
     /// the state machine's reply.
     ///
-    /// Waits while too many proposals are in flight. Cancelling the call does not withdraw the
-    /// command: as with [`GroupError::OutcomeUnknown`], it may still be applied.
+    /// Waits while too many proposals are in flight, and a large command waits for its account's
+    /// turn. If the call is cancelled, the command may still be applied, as with
+    /// [`GroupError::OutcomeUnknown`].
     fn propose(&self, command: Bytes) -> BoxFuture<'_, Result<Bytes, GroupError>>;
 
     /// Waits until [`ConsensusGroup::visit_state`] reflects every command that any leader
@@ -69,6 +74,17 @@ pub trait ConsensusGroup: Send + Sync + 'static {
 
     /// Returns the current status of this node's replica.
     fn status(&self) -> GroupStatus;
+
+    /// Returns the recent load of this node's replica.
+    fn load(&self) -> GroupLoad {
+        GroupLoad::idle(self.shard())
+    }
+
+    /// True if this replica leads, and is making progress on large commands. Callers should then
+    /// keep waiting.
+    fn is_busy(&self) -> bool {
+        false
+    }
 
     /// Returns the leader known to this replica, and its term. A later one may exist. While a
     /// replica names itself with the same term, its state only advances.

@@ -34,7 +34,7 @@ struct Operations {
 }
 
 struct Operation {
-    /// Time of the start, or of the last sample that saw progress.
+    /// Time of the start, of the last sample that saw progress, or at which an allowance ends.
     since: Instant,
     has_progressed: Arc<AtomicBool>,
     /// Age at the last sample.
@@ -64,6 +64,12 @@ impl ProgressTimer {
         }
     }
 
+    /// Returns the duration of the slowest operation that has finished since the last sample.
+    pub(crate) fn slowest_finished_ms(&self) -> Option<u32> {
+        let slowest = self.0.lock().recent[0];
+        (!slowest.is_zero()).then(|| millis(slowest))
+    }
+
     /// Returns the current latency, and begins the next sample interval.
     pub(crate) fn sample_ms(&self, now: Instant) -> u32 {
         let Operations {
@@ -76,7 +82,7 @@ impl ProgressTimer {
             if operation.has_progressed.swap(false, Ordering::Relaxed) {
                 recent[0] = recent[0].max(operation.age);
                 *last_duration = operation.age;
-                operation.since = now;
+                operation.since = operation.since.max(now);
             }
             operation.age = now - operation.since;
         }
@@ -101,6 +107,13 @@ impl ProgressTimer {
         }
     }
 
+    /// True if an unfinished operation has started or made progress within `time`.
+    pub(crate) fn has_progressed_within(&self, time: Duration) -> bool {
+        self.0.lock().unfinished.iter().any(|operation| {
+            operation.has_progressed.load(Ordering::Relaxed) || operation.since.elapsed() < time
+        })
+    }
+
     /// True if no operation has been in flight for `time`.
     pub(crate) fn is_idle_for(&self, time: Duration) -> bool {
         let operations = self.0.lock();
@@ -110,6 +123,15 @@ impl ProgressTimer {
 }
 
 impl InFlight {
+    /// Counts the next `time` as progress, for a long step that cannot report any.
+    pub(crate) fn allow(&self, time: Duration) {
+        for operation in &mut self.timer.0.lock().unfinished {
+            if Arc::ptr_eq(&operation.has_progressed, &self.has_progressed) {
+                operation.since = Instant::now() + time;
+            }
+        }
+    }
+
     /// Marks the end of a step in a long operation, whose latency is then that of its steps.
     pub(crate) fn progress(&self) {
         self.has_progressed.store(true, Ordering::Relaxed);

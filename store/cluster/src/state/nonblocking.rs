@@ -24,8 +24,8 @@ impl GroupStateStore {
         Ok(!view.has_missed())
     }
 
-    /// Runs `read` on the latest data, which only the writer may do. Returns `None` after a cache
-    /// miss.
+    /// Runs `read` on the latest data, which is consistent only for the writer. Returns `None`
+    /// after a cache miss.
     pub(crate) fn try_read_latest<T>(
         &self,
         read: impl FnOnce(&dyn ReadView) -> T,

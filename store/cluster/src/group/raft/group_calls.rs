@@ -4,7 +4,9 @@ use std::{cell::RefCell, ops::ControlFlow, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
-use mailrook_kv::{BodyKeyDecoder, KeySpace, KvError, ReadView, ScanDirection, SkipVisitor};
+use mailrook_kv::{
+    BodyKeyDecoder, KeySpace, KvError, ReadView, ScanDirection, SkipVisitor, WorkEstimate,
+};
 use mailrook_types::{NodeId, ShardId};
 use openraft::{ServerState, async_runtime::watch::WatchReceiver, error::ClientWriteError};
 use tokio::sync::oneshot;
@@ -14,8 +16,9 @@ use super::{
     types::{CommandOutcome, LogCommand, ProposalResponder},
 };
 use crate::{
-    COMMAND_BYTES_MAX, ConsensusGroup, GroupError, GroupStatus, GroupWatch, RaftRole,
+    COMMAND_BYTES_MAX, ConsensusGroup, GroupError, GroupLoad, GroupStatus, GroupWatch, RaftRole,
     ReplicationProgress,
+    group::admission::Admission,
     simulation::run_blocking,
     state::{AppliedState, Damage, ProgressView, read_body},
 };
@@ -42,6 +45,9 @@ impl ConsensusGroup for RaftGroup {
 
     fn read_barrier(&self) -> BoxFuture<'_, Result<(), GroupError>> {
         async {
+            if !self.replica_state.can_read_locally() {
+                self.admission.record_read_barrier();
+            }
             self.barrier.wait().await?;
             // Checked last: Raft counts the entries that a log-only replica passes over as applied.
             self.check_not_log_only()
@@ -156,6 +162,14 @@ impl ConsensusGroup for RaftGroup {
         }
     }
 
+    fn load(&self) -> GroupLoad {
+        self.admission.load(self.shard)
+    }
+
+    fn is_busy(&self) -> bool {
+        self.is_leader() && self.admission.is_busy()
+    }
+
     fn leader_and_term(&self) -> Option<(NodeId, u64)> {
         let leader = self.replica_state.leader_vote()?.leader_id;
         self.is_serving()
@@ -194,8 +208,47 @@ impl RaftGroup {
         }
     }
 
+    /// Estimates a command's work. An error of the tables is left for the state machine to handle.
+    async fn estimate_work(&self, command: &Bytes) -> WorkEstimate {
+        // A follower refuses the command, and must do so at once.
+        if self.replica_state.led_for_ms().is_none() {
+            return WorkEstimate::default();
+        }
+        let cached = self
+            .state
+            .try_read_latest(|view| self.state_machine.estimate_work(view, command));
+        if let Some(work) = cached.transpose() {
+            return work.unwrap_or_default();
+        }
+        let (state, machine) = (Arc::clone(&self.state), Arc::clone(&self.state_machine));
+        let command = command.clone();
+        let estimate = run_blocking(move || {
+            let _reading = state.timers.read.start();
+            let tables = state.store().ok()?;
+            Some(machine.estimate_work(&*tables, &command))
+        });
+        estimate.await.ok().flatten().unwrap_or_default()
+    }
+
+    /// Waits until a command may enter the log, or the replica stops.
+    async fn admit(
+        &self,
+        work: WorkEstimate,
+        len_bytes: usize,
+    ) -> Result<Option<Box<Admission>>, GroupError> {
+        let has_followers = !self.replica_state.is_only_replica();
+        tokio::select! {
+            biased;
+            admitted = self.admission.admit(work, len_bytes, has_followers) => admitted,
+            Err(stopped) = self.replica_state.wait_until(|_| false) => Err(stopped),
+        }
+    }
+
     /// Proposes a command and waits for its result.
     async fn submit_command(&self, command: Bytes) -> Result<Bytes, GroupError> {
+        let work = self.estimate_work(&command).await;
+        // The turn comes first, so that a waiting command holds no in-flight memory.
+        let admission = self.admit(work, command.len()).await?;
         let in_flight = Arc::clone(&self.in_flight);
         let Ok(permit) = in_flight.acquire_many_owned(in_flight_kib(&command)).await else {
             self.replica_state.check_running()?;
@@ -213,6 +266,7 @@ impl RaftGroup {
         let responder = ProposalResponder {
             result_sender,
             _permit: permit,
+            _admission: admission,
         };
         if let Err(fatal) = self.raft.client_write_ff(command, Some(responder)).await {
             // openraft may have accepted the command before it stopped.
@@ -221,7 +275,10 @@ impl RaftGroup {
         }
         match result.await {
             Ok(Ok(response)) => match response.data {
-                CommandOutcome::Applied(reply) => Ok(reply),
+                CommandOutcome::Applied(reply, apply_time) => {
+                    self.admission.charge(work, apply_time);
+                    Ok(reply)
+                }
                 CommandOutcome::Damaged(cause) => Err(GroupError::Damaged { cause }),
             },
             Ok(Err(ClientWriteError::ForwardToLeader(to))) => Err(GroupError::NotLeader {

@@ -5,7 +5,14 @@
 //! ReadIndex is not safe with pipelined replication: it matches responses to requests by log ID, so
 //! it can count a response that was sent before the read began.
 
-use std::{future::Future, sync::Arc, time::Duration};
+use std::{
+    future::Future,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use futures::future::join;
 use openraft::{
@@ -20,14 +27,21 @@ use super::{
     term_check::TermCheck,
     types::{Raft, RaftTypes},
 };
-use crate::{FaultInjection, GroupError, health::ProgressTimer};
+use crate::{
+    FaultInjection, GroupError,
+    group::apply_progress::ApplyProgress,
+    health::{InFlight, ProgressTimer},
+};
 
 /// Timeout for a caller, short enough for a front end to reply "try again later" before its client
-/// gives up.
+/// gives up. It does not run while the barrier waits for a large command that makes progress.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Interval between heartbeats while a barrier waits for openraft's leader lease to be renewed.
 const LEASE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Interval at which a waiting barrier checks for progress, below that of the health samples.
+const PROGRESS_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 type ResultSender = oneshot::Sender<Result<(), GroupError>>;
 
@@ -104,6 +118,7 @@ pub(super) struct ReadBarrier {
     term_check: TermCheck,
     shared_rounds: SharedRounds,
     timer: ProgressTimer,
+    progress: Arc<ApplyProgress>,
     runtime: tokio::runtime::Handle,
     fault_injection: Option<FaultInjection>,
 }
@@ -114,6 +129,7 @@ impl ReadBarrier {
         replica_state: Arc<ReplicaState>,
         term_check: TermCheck,
         timer: ProgressTimer,
+        progress: Arc<ApplyProgress>,
         runtime: tokio::runtime::Handle,
         fault_injection: Option<FaultInjection>,
     ) -> ReadBarrier {
@@ -123,6 +139,7 @@ impl ReadBarrier {
             term_check,
             shared_rounds: SharedRounds::default(),
             timer,
+            progress,
             runtime,
             fault_injection,
         }
@@ -155,16 +172,19 @@ impl ReadBarrier {
     }
 
     async fn confirm_leadership(&self) -> Result<(), GroupError> {
-        let deadline = Instant::now() + BARRIER_TIMEOUT;
-        let _in_flight = self.timer.start();
+        let mut deadline = Instant::now() + BARRIER_TIMEOUT;
+        let in_flight = self.timer.start();
         loop {
             self.replica_state.check_running()?;
             self.replica_state.check_no_newer_leader()?;
+            let is_confirmed = AtomicBool::new(false);
             let has_passed = tokio::select! {
                 biased;
-                passed = self.attempt(deadline) => passed?,
+                passed = self.attempt(deadline, &is_confirmed) => passed?,
                 () = self.replica_state.wait_newer_leader() => false,
-                () = tokio::time::sleep_until(deadline) => return Err(GroupError::Timeout),
+                () = self.expire(&mut deadline, &is_confirmed, &in_flight) => {
+                    return Err(GroupError::Timeout);
+                }
             };
             if has_passed {
                 return Ok(());
@@ -172,8 +192,24 @@ impl ReadBarrier {
         }
     }
 
+    /// Waits for the deadline. Once a quorum has confirmed the term, apply progress postpones it.
+    async fn expire(&self, deadline: &mut Instant, is_confirmed: &AtomicBool, barrier: &InFlight) {
+        while Instant::now() < *deadline {
+            let next_check = Instant::now() + PROGRESS_CHECK_INTERVAL;
+            tokio::time::sleep_until(next_check.min(*deadline)).await;
+            if is_confirmed.load(Ordering::Relaxed) && self.progress.is_applying() {
+                barrier.progress();
+                *deadline = Instant::now() + BARRIER_TIMEOUT;
+            }
+        }
+    }
+
     /// Runs ReadIndex in the current term. Returns false if it must be repeated.
-    async fn attempt(&self, deadline: Instant) -> Result<bool, GroupError> {
+    async fn attempt(
+        &self,
+        deadline: Instant,
+        is_confirmed: &AtomicBool,
+    ) -> Result<bool, GroupError> {
         // Under a valid lease, openraft returns the read index without sending anything. It is the
         // commit index, or a new leader's first entry. Safety does not depend on the lease.
         let option = LinearizerOption::new(None, true).with_wait_timeout(LEASE_RETRY_INTERVAL);
@@ -205,6 +241,7 @@ impl ReadBarrier {
             self.term_check
                 .confirm(vote, configs, deadline, heartbeat)
                 .await;
+            is_confirmed.store(true, Ordering::Relaxed);
             linearizer.await_ready(&self.raft).await
         };
         let term_ended = self

@@ -109,6 +109,7 @@ impl Copy {
         let log = GroupLog::open(ONE, shared, Arc::clone(&standing), 1 << 20).await;
         let log = log.unwrap();
         let machine = GroupStateMachine {
+            progress: Arc::default(),
             state_machine: Arc::new(Last),
             state: Arc::clone(&self.state),
             log: log.clone(),

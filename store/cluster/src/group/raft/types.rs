@@ -1,6 +1,6 @@
 //! Aliases for openraft's types, instantiated for this crate.
 
-use std::fmt;
+use std::{fmt, time::Duration};
 
 use bytes::Bytes;
 use openraft::{
@@ -12,7 +12,10 @@ use openraft::{
 };
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-use crate::data_dir::{LogPosition, SavedVote};
+use crate::{
+    data_dir::{LogPosition, SavedVote},
+    group::admission::Admission,
+};
 
 /// openraft's type configuration. Nodes are plain IDs, because their addresses are stored in the
 /// directory.
@@ -73,8 +76,8 @@ impl fmt::Display for LogCommand {
 /// Outcome of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CommandOutcome {
-    /// Reply of the state machine.
-    Applied(Bytes),
+    /// Reply of the state machine, and the command's share of its batch's apply time.
+    Applied(Bytes, Duration),
     /// The command was skipped, because it depends on damaged data.
     Damaged(String),
 }
@@ -84,6 +87,7 @@ pub(crate) enum CommandOutcome {
 pub(crate) struct ProposalResponder<T> {
     pub(crate) result_sender: oneshot::Sender<T>,
     pub(crate) _permit: OwnedSemaphorePermit,
+    pub(crate) _admission: Option<Box<Admission>>,
 }
 
 impl<T: Send + 'static> Responder<RaftTypes, T> for ProposalResponder<T> {

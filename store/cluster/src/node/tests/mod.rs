@@ -17,6 +17,7 @@ mod full_disk;
 mod garbage;
 mod hand_over;
 mod import;
+mod large_commands;
 mod log;
 mod log_consistency;
 mod machine;
