@@ -113,11 +113,16 @@ pub(crate) async fn prepare_message(
         changed,
     };
     let len = preparation.changed.as_ref().map_or(0, Bytes::len);
-    let made = if preparation.received.len().max(len) <= PREPARE_HERE_MAX {
+    let len = len.max(preparation.received.len());
+    let made = if len <= PREPARE_HERE_MAX {
         preparation.prepare()
     } else {
-        let preparing = &context.shared.dependencies.blocking_pool;
-        match preparing.run(move || preparation.prepare()).await {
+        let pool = &context.shared.dependencies.blocking_pool;
+        let pool = match context.logged_in() {
+            Some(user) => pool.for_account(user.record.id),
+            None => pool.for_client(context.trace.ip),
+        };
+        match pool.run_sized(len, move || preparation.prepare()).await {
             Ok(made) => made,
             Err(overloaded) => Err(StoreError::Unavailable(overloaded.to_string())),
         }

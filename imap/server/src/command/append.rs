@@ -8,13 +8,15 @@ use mailrook_imap_proto::{
     response::{ImapResponseCode, ResponseStatus},
 };
 use mailrook_mime::{EncodingTarget, apply_edits, plan_reencoding};
+use mailrook_net::BlockingPool;
 use mailrook_store_api::{
-    AppendRequest, MessageLocation, PreparedMessage, StoreError, shard::MailboxRef,
+    AppendRequest, MessageLocation, PreparedMessage, StoreError,
+    budget::{MemoryOwner, MemoryUse, Reservation, UploadBuffer},
+    shard::MailboxRef,
 };
-use mailrook_types::{Flags, MailboxName, Rights, Timestamp, message_memory::APPEND_TOTAL_FACTOR};
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    time::{Duration, timeout},
+use mailrook_types::{
+    Flags, MailboxName, Rights, Timestamp,
+    message_memory::{APPEND_TOTAL_FACTOR, STORE_UPLOAD_BYTES_MAX, message_peak},
 };
 
 use super::{catenate, replace};
@@ -25,16 +27,9 @@ use crate::{
     shared_mailboxes::{REMOVAL_RIGHTS, permitted_flags, require_rights},
 };
 
-/// Minimum growth step of a message buffer, which otherwise grows by 50%. Most messages fit in the
-/// first step.
-const GROWTH_MIN: usize = 128 << 10;
-
 /// Maximum number of messages in one APPEND (RFC 3502). They stay in memory, unacknowledged, until
 /// the command ends; an import can continue with another APPEND.
 const MESSAGES_MAX: usize = 1_000;
-
-/// Timeout for acquiring memory from the budget shared by all sessions.
-const MEMORY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum size of a message that is prepared inline on an I/O thread: 64 KiB takes about a
 /// millisecond.
@@ -47,16 +42,17 @@ pub(crate) struct AppendInProgress {
     /// Message that REPLACE removes, as specified by the client.
     replaced: Option<ReplacedMessage>,
     replaced_location: Option<MessageLocation>,
-    memory: Arc<Semaphore>,
     /// Maximum size of a message in bytes.
     limit: u32,
-    /// Fully received messages of this APPEND.
-    ready: Vec<CompleteMessage>,
+    /// Number of fully received messages.
+    ready_count: usize,
+    /// Their memory in bytes.
+    ready_bytes: u64,
     /// Message that is being received.
     incoming: Option<IncomingMessage>,
     /// Announced size of all messages so far.
     announced: u64,
-    /// Total metadata size of `ready`, which is limited separately.
+    /// Total metadata size of the fully received messages, which is limited separately.
     metadata_len: usize,
 }
 
@@ -65,21 +61,18 @@ struct CompleteMessage {
     message: Arc<PreparedMessage>,
     flags: Flags,
     internal_date: Option<Timestamp>,
-    /// Memory permit for the prepared message, held until the store responds.
-    _room: Option<OwnedSemaphorePermit>,
 }
 
 /// Message that is being received.
 struct IncomingMessage {
-    raw: Vec<u8>,
+    /// Bytes of the message, with the messages before it.
+    upload: UploadBuffer<Vec<CompleteMessage>>,
     /// Announced size of the message so far.
-    announced: usize,
+    announced: u64,
     /// True if a literal8 was used, in which parts may be binary (RFC 3516 §4.4).
     binary: bool,
     flags: Flags,
     internal_date: Option<Timestamp>,
-    /// Permit from [`MailAccessContext::append_memory`] for the size of `raw`, in KiB.
-    permit: Option<OwnedSemaphorePermit>,
 }
 
 impl AppendInProgress {
@@ -89,9 +82,9 @@ impl AppendInProgress {
             mailbox: head.mailbox,
             replaced: head.replaced,
             replaced_location: None,
-            memory: Arc::clone(&context.append_memory),
             limit: context.settings.append_limit(),
-            ready: Vec::new(),
+            ready_count: 0,
+            ready_bytes: 0,
             incoming: None,
             announced: 0,
             metadata_len: 0,
@@ -107,40 +100,35 @@ impl AppendInProgress {
         let Some(message) = &mut self.incoming else {
             return Ok(());
         };
-        let (needed, capacity) = (message.raw.len() + bytes.len(), message.raw.capacity());
-        if needed > capacity {
-            // Do not reserve the announced size, because clients can announce anything. Growing by
-            // 50% still amortizes the copying.
-            let grown_capacity = (capacity + (capacity / 2).max(GROWTH_MIN)).min(message.announced);
-            Box::pin(grow(message, &self.memory, needed.max(grown_capacity))).await?;
-        }
-        message.raw.extend_from_slice(bytes);
-        Ok(())
+        message.upload.push(bytes).await.map_err(|_| overloaded())
     }
 
-    fn begin(&mut self, message: &AppendMessage) -> Result<(), TaggedResponse> {
+    fn begin(
+        &mut self,
+        message: &AppendMessage,
+        upload: UploadBuffer<Vec<CompleteMessage>>,
+    ) -> Result<(), TaggedResponse> {
         if message.piece.size == 0 && !message.is_catenated {
             return Err(cancelled());
         }
         // RFC 3502 specifies no limit. Check before the client sends the message, to avoid a wasted
         // upload.
-        if self.ready.len() >= MESSAGES_MAX
+        if self.ready_count >= MESSAGES_MAX
             || self.metadata_len + AppendRequest::MESSAGE_METADATA_LEN_MAX
                 > AppendRequest::METADATA_LEN_MAX
         {
-            let count = self.ready.len();
+            let count = self.ready_count;
             let text = format!(
                 "more than {count} messages in one APPEND; split them into smaller batches"
             );
             return Err(TaggedResponse::no(text).with_code(ImapResponseCode::Limit));
         }
         self.incoming = Some(IncomingMessage {
-            raw: Vec::new(),
+            upload,
             announced: 0,
             binary: false,
             flags: message.flags.clone(),
             internal_date: message.internal_date,
-            permit: None,
         });
         Ok(())
     }
@@ -153,34 +141,43 @@ impl AppendInProgress {
         };
         let limit = u64::from(self.limit);
         self.announced = self.announced.saturating_add(size);
-        let of_message = size.saturating_add(message.announced as u64);
+        let of_message = size.saturating_add(message.announced);
         if of_message > limit || self.announced > limit * APPEND_TOTAL_FACTOR {
             let text = format!("message exceeds the size limit of {limit} bytes");
             return Err(TaggedResponse::no(text).with_code(ImapResponseCode::TooBig));
         }
-        message.announced = usize::try_from(of_message).unwrap_or(usize::MAX);
+        message.announced = of_message;
+        message
+            .upload
+            .announce(of_message, message_peak(of_message));
         Ok(())
     }
 
-    /// Prepares the fully received message for storage.
-    async fn complete(&mut self, context: &MailAccessContext) -> Result<(), CommandError> {
-        let Some(incoming) = self.incoming.take() else {
-            return Ok(());
-        };
-        if incoming.raw.is_empty() {
+    /// Prepares the fully received message for storage. Returns all messages so far, with their
+    /// memory.
+    async fn complete(
+        &mut self,
+        session: &mut ImapSession,
+    ) -> Result<(Vec<CompleteMessage>, Reservation), CommandError> {
+        let incoming = self.incoming.take().ok_or_else(cancelled)?;
+        let len = incoming.upload.received();
+        if len == 0 {
             return Err(cancelled().into());
         }
-        let message = Arc::new(prepare(context, incoming.raw, incoming.binary).await?);
+        let finished = incoming.upload.finish(message_peak(len)).await;
+        let (raw, mut ready, memory) = finished.map_err(|_| overloaded())?;
+        let account = session.account()?.id;
+        let pool = session.context.blocking_pool.for_account(account);
+        let message = Arc::new(prepare(&pool, raw, incoming.binary).await?);
         self.metadata_len += AppendRequest::message_metadata_len(&message, &incoming.flags);
-        let mut room = incoming.permit;
-        resize_memory_permit(&mut room, &self.memory, message.stored_len()).await?;
-        self.ready.push(CompleteMessage {
+        self.ready_count += 1;
+        self.ready_bytes += (message.stored_len() + message.metadata_len()) as u64;
+        ready.push(CompleteMessage {
             message,
             flags: incoming.flags,
             internal_date: incoming.internal_date,
-            _room: room,
         });
-        Ok(())
+        Ok((ready, memory))
     }
 }
 
@@ -189,40 +186,9 @@ fn cancelled() -> TaggedResponse {
     TaggedResponse::no("APPEND cancelled by an empty message")
 }
 
-async fn grow(
-    message: &mut IncomingMessage,
-    memory: &Arc<Semaphore>,
-    capacity: usize,
-) -> Result<(), TaggedResponse> {
-    resize_memory_permit(&mut message.permit, memory, capacity).await?;
-    message.raw.reserve_exact(capacity - message.raw.len());
-    Ok(())
-}
-
-/// Resizes the permit `room` to `bytes`, waiting for more of the shared memory budget or releasing
-/// the excess.
-async fn resize_memory_permit(
-    room: &mut Option<OwnedSemaphorePermit>,
-    memory: &Arc<Semaphore>,
-    bytes: usize,
-) -> Result<(), TaggedResponse> {
-    let needed = bytes.div_ceil(1 << 10);
-    let held = room.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
-    if let Some(room) = room.as_mut().filter(|_| needed <= held) {
-        drop(room.split(held - needed));
-        return Ok(());
-    }
-    let more = u32::try_from(needed - held).unwrap_or(u32::MAX);
-    let acquired = timeout(MEMORY_TIMEOUT, Arc::clone(memory).acquire_many_owned(more)).await;
-    let Ok(Ok(permit)) = acquired else {
-        let reply = TaggedResponse::no("too many concurrent uploads, try again later");
-        return Err(reply.with_code(ImapResponseCode::Unavailable));
-    };
-    match room {
-        Some(room) => room.merge(permit),
-        empty => *empty = Some(permit),
-    }
-    Ok(())
+fn overloaded() -> TaggedResponse {
+    let reply = TaggedResponse::no("too many concurrent uploads, try again later");
+    reply.with_code(ImapResponseCode::Unavailable)
 }
 
 /// Begins an APPEND with its first message.
@@ -231,7 +197,7 @@ pub(crate) async fn begin(
     append: &mut AppendInProgress,
     message: AppendMessage,
 ) -> Result<(), CommandError> {
-    session.account()?;
+    let owner = MemoryOwner::Account(session.account()?.id.0);
     session.refresh_rights().await?;
     if let Some(replaced) = &append.replaced {
         append.replaced_location = Some(replace::locate_replaced(session, replaced)?);
@@ -251,7 +217,8 @@ pub(crate) async fn begin(
         }
         append.mailbox = target.internal_name()?.into();
     }
-    append.begin(&message)?;
+    let pool = session.context.store.memory_pool();
+    append.begin(&message, UploadBuffer::new(pool, MemoryUse::Imap, owner))?;
     accept_piece(session, append, message.piece).await
 }
 
@@ -261,8 +228,9 @@ pub(crate) async fn next(
     append: &mut AppendInProgress,
     message: AppendMessage,
 ) -> Result<(), CommandError> {
-    append.complete(&session.context).await?;
-    append.begin(&message)?;
+    let (ready, memory) = append.complete(session).await?;
+    let upload = UploadBuffer::resume(memory, ready, append.ready_bytes);
+    append.begin(&message, upload)?;
     accept_piece(session, append, message.piece).await
 }
 
@@ -288,7 +256,8 @@ pub(crate) async fn accept_piece(
 
 /// Appends all received messages to the mailbox, and returns the response.
 pub(crate) async fn end(session: &mut ImapSession, mut append: AppendInProgress) -> CommandResult {
-    append.complete(&session.context).await?;
+    let (ready, mut memory) = append.complete(session).await?;
+    memory.shrink_to(append.ready_bytes + STORE_UPLOAD_BYTES_MAX);
     let replaced = append.replaced_location;
     // The upload may have taken a long time, so recheck the rights.
     session.refresh_rights().await?;
@@ -309,7 +278,7 @@ pub(crate) async fn end(session: &mut ImapSession, mut append: AppendInProgress)
     };
     let append = AppendRequest {
         mailbox: MailboxRef::Name(to.name.clone()),
-        messages: append.ready.iter().map(to_append).collect(),
+        messages: ready.iter().map(to_append).collect(),
     };
     let is_one_step = session.has_sharing
         && session
@@ -355,7 +324,7 @@ pub(crate) async fn end(session: &mut ImapSession, mut append: AppendInProgress)
 }
 
 async fn prepare(
-    context: &MailAccessContext,
+    pool: &BlockingPool,
     raw: Vec<u8>,
     binary: bool,
 ) -> Result<PreparedMessage, CommandError> {
@@ -364,12 +333,9 @@ async fn prepare(
     if len <= PREPARE_INLINE_MAX {
         return Ok(prepare()?);
     }
-    match context.blocking_pool.run(prepare).await {
+    match pool.run_sized(len, prepare).await {
         Ok(prepared) => Ok(prepared?),
-        Err(_) => {
-            let reply = TaggedResponse::no("too many concurrent uploads, try again later");
-            Err(reply.with_code(ImapResponseCode::Unavailable).into())
-        }
+        Err(_) => Err(overloaded().into()),
     }
 }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use mailrook_imap_proto::command::{Tag, ThreadAlgorithm, ThreadCommand};
 use mailrook_mime::limits::REFERENCES_MAX;
 use mailrook_search::{MessageThreads, ThreadableMessage};
+use mailrook_store_api::message_scan::reserve_search_memory;
 use mailrook_types::{Uid, UidSet};
 
 pub(crate) use self::messages::ThreadCache;
@@ -53,7 +54,8 @@ async fn build_threads(
     let context = Arc::clone(&session.context);
     let count = usize::try_from(found.len()).unwrap_or(usize::MAX);
     let len = count.saturating_mul(BYTES_PER_MESSAGE);
-    let reading = context.search_memory.acquire(len).await;
+    let account = session.selected()?.account;
+    let reading = reserve_search_memory(&*context.store, account, len).await?;
     let known = read_threadable_messages(session, tag, &found).await?;
     let last = known.last_result.lock().clone();
     if let Some(last) = last.filter(|last| last.algorithm == algorithm && last.found == found) {
@@ -63,7 +65,7 @@ async fn build_threads(
     drop(reading);
     let references = known.references().min(count.saturating_mul(REFERENCES_MAX));
     let len = len.saturating_add(references * BYTES_PER_REFERENCE);
-    let _memory = context.search_memory.acquire(len).await;
+    let _memory = reserve_search_memory(&*context.store, account, len).await?;
     let work = ThreadingInput {
         known,
         found,
@@ -71,7 +73,7 @@ async fn build_threads(
     };
     match work.found.len() <= INLINE_MAX {
         true => Ok(work.run()),
-        false => run_on_blocking_pool(&context, work, ThreadingInput::run).await,
+        false => run_on_blocking_pool(&context, account, len, work, ThreadingInput::run).await,
     }
 }
 

@@ -9,17 +9,15 @@ use futures::{
     future::BoxFuture,
     stream::{FuturesOrdered, StreamExt},
 };
+use mailrook_budget::{MemoryOwner, MemoryUse, Reservation};
 use mailrook_mime::{header_range, limits::SEARCHED_HEADER_BYTES_MAX};
 use mailrook_search::{MatchResult, MessageMatcher, SearchedParts};
 use mailrook_shard::EmailDetail;
-use mailrook_types::{BlobHash, BodyPart, UidSet};
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    task::{spawn_blocking, yield_now},
-};
+use mailrook_types::{AccountId, BlobHash, BodyPart, UidSet};
+use tokio::task::{spawn_blocking, yield_now};
 
 use super::{MessageScan, ScanCandidate, ScanError, ScanQuery, ScanSource, Verdict};
-use crate::{BODY_READ_MAX, ParsedMessageDetail, StoreError};
+use crate::{BODY_READ_MAX, Mailstore, ParsedMessageDetail, StoreError};
 
 /// Maximum search cost (message bytes times search strings) that runs inline on an I/O thread: less
 /// than a millisecond.
@@ -28,28 +26,19 @@ const INLINE_COST_MAX: usize = 16 << 10;
 /// Number of concurrent reads of one long text, which share a round trip to another node.
 const READS_AT_ONCE: usize = 4;
 
-/// Memory budget that the searches of a process share.
-pub struct SearchMemory {
-    free_kib: Arc<Semaphore>,
-    total_kib: u32,
-}
-
-impl SearchMemory {
-    /// Creates a budget of `total_kib` KiB.
-    pub fn new(total_kib: u32) -> SearchMemory {
-        SearchMemory {
-            free_kib: Arc::new(Semaphore::new(total_kib as usize)),
-            total_kib,
-        }
-    }
-
-    /// Waits for `len` bytes. A request for more than the budget takes all of it. A caller must not
-    /// hold memory while it waits for more.
-    pub async fn acquire(&self, len: usize) -> OwnedSemaphorePermit {
-        let kib = u32::try_from(len.div_ceil(1 << 10)).unwrap_or(u32::MAX);
-        let permit = Arc::clone(&self.free_kib).acquire_many_owned(kib.min(self.total_kib));
-        permit.await.expect("the semaphore is never closed")
-    }
+/// Waits for `len` bytes for searching, sorting or threading an account's mail. The caller must not
+/// hold memory while it waits for more.
+///
+/// # Errors
+/// [`ScanError::Overloaded`] if no memory becomes free.
+pub async fn reserve_search_memory(
+    store: &dyn Mailstore,
+    account: AccountId,
+    len: usize,
+) -> Result<Reservation, ScanError> {
+    let (pool, owner) = (store.memory_pool(), MemoryOwner::Account(account.0));
+    let reserved = pool.reserve(MemoryUse::Search, owner, len as u64).await;
+    reserved.map_err(|_| ScanError::Overloaded)
 }
 
 /// Threads that search long texts.
@@ -78,7 +67,7 @@ pub struct SearchJob {
     raw: Vec<u8>,
     /// Structure of the bytes in `raw`; `None` if they are only the header.
     structure: Option<BodyPart>,
-    _memory: Option<OwnedSemaphorePermit>,
+    _memory: Reservation,
 }
 
 /// Result of a [`SearchJob`].
@@ -111,7 +100,8 @@ impl SearchJob {
         }
     }
 
-    fn cost(&self) -> usize {
+    /// Bytes to search, counted once for each search string.
+    pub fn cost(&self) -> usize {
         let tests = match self.structure {
             Some(_) => self
                 .results
@@ -172,7 +162,7 @@ impl MessageScan<'_> {
         {
             let end = header_range(&structure).end.min(SEARCHED_HEADER_BYTES_MAX);
             let end = u32::try_from(end).unwrap_or(u32::MAX).min(stored.body_size);
-            let mut job = self.new_job(candidate.at, results, end as usize).await;
+            let mut job = self.new_job(candidate.at, results, end as usize).await?;
             self.read(stored.hash, 0..end, &mut job.raw).await?;
             match self.run_job(job).await? {
                 SearchJobResult::Decided(is_match) => return Ok(is_match),
@@ -180,7 +170,7 @@ impl MessageScan<'_> {
             }
         }
         let parts = SearchedParts::new(&structure, stored.body_size);
-        let mut job = self.new_job(candidate.at, results, parts.len()).await;
+        let mut job = self.new_job(candidate.at, results, parts.len()).await?;
         for range in parts.ranges() {
             self.read(stored.hash, range.start..range.end, &mut job.raw)
                 .await?;
@@ -194,19 +184,21 @@ impl MessageScan<'_> {
     }
 
     /// Creates a job once there is memory for `len` bytes.
-    async fn new_job(&self, at: usize, results: Box<[MatchResult]>, len: usize) -> SearchJob {
-        let memory = match self.memory {
-            Some(memory) => Some(memory.acquire(len).await),
-            None => None,
-        };
-        SearchJob {
+    async fn new_job(
+        &self,
+        at: usize,
+        results: Box<[MatchResult]>,
+        len: usize,
+    ) -> Result<SearchJob, ScanError> {
+        let memory = reserve_search_memory(self.store, self.account, len).await?;
+        Ok(SearchJob {
             query: Arc::clone(&self.query),
             at,
             results,
             raw: Vec::with_capacity(len),
             structure: None,
             _memory: memory,
-        }
+        })
     }
 
     async fn run_job(&self, job: SearchJob) -> Result<SearchJobResult, ScanError> {

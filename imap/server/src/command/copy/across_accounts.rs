@@ -15,12 +15,16 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_imap_proto::response::ImapResponseCode;
+use mailrook_net::BlockingPool;
 use mailrook_store_api::{
     AppendRequest, BodyReadAhead, Mailstore, PreparedMessage,
+    budget::{MemoryOwner, MemoryUse, Reservation},
     shard::{CopyResult, MailboxRef, MessageDetail, MessageIndexEntry, account_operation},
 };
-use mailrook_types::{AccountId, MailboxId, ModSeq, Rights, Uid, UidSet};
-use tokio::{sync::OwnedSemaphorePermit, time::Instant};
+use mailrook_types::{
+    AccountId, MailboxId, ModSeq, Rights, Uid, UidSet, message_memory::message_peak,
+};
+use tokio::time::Instant;
 
 use crate::{
     MailAccessContext,
@@ -38,9 +42,6 @@ const MESSAGES_AT_ONCE: u32 = 100;
 /// Maximum size of a batch, unless it consists of one larger message. A batch is held in memory
 /// until it is appended.
 const BYTES_AT_ONCE: u64 = 16 << 20;
-
-/// Timeout for acquiring memory from the budget shared by all sessions.
-const MEMORY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Time for which a MOVE whose originals could not be removed can be resumed. Clients retry soon
 /// after a temporary failure.
@@ -104,6 +105,8 @@ impl CrossAccountCopier<'_> {
         let (account, mailbox) = (self.selected.account, self.selected.id);
         let context = self.context;
         let store = &*context.store;
+        let (pool, owner) = (store.memory_pool(), MemoryOwner::Account(self.account.id.0));
+        let threads = context.blocking_pool.for_account(self.account.id);
         let mut pages = DetailPages::new(account, mailbox, uids.clone(), MESSAGES_AT_ONCE);
         while let Some(details) = pages.next(store).await? {
             let page: UidSet = details.iter().map(|detail| detail.uid).collect();
@@ -121,20 +124,24 @@ impl CrossAccountCopier<'_> {
                     continue;
                 };
                 let entry = &entries[at];
+                let peak = message_peak(entry.size.into());
                 let memory = match batch.has_room(entry) {
-                    true => batch.take_memory(entry),
+                    true => pool.try_reserve(MemoryUse::Imap, owner, peak),
                     false => None,
                 };
                 let memory = match memory {
                     Some(memory) => memory,
-                    // Never hold memory permits while waiting for more.
+                    // Never hold memory while waiting for more.
                     None => {
                         let full = std::mem::replace(&mut batch, Batch::new(context, account));
                         full.append(self.account, to, all).await?;
-                        batch.wait_for_memory(entry).await?
+                        let reserved = pool.reserve(MemoryUse::Imap, owner, peak).await;
+                        reserved.map_err(|_| too_many())?
                     }
                 };
-                batch.read(entry, detail, &read_ahead, memory).await?;
+                batch
+                    .read(entry, detail, &read_ahead, &threads, memory)
+                    .await?;
             }
             batch.append(self.account, to, all).await?;
             self.progress.update(all.from.len(), uids.len());
@@ -301,8 +308,7 @@ struct BatchMessage {
     uid: Uid,
     message: Arc<PreparedMessage>,
     entry: MessageIndexEntry,
-    /// Permit from [`MailAccessContext::append_memory`] for this message.
-    _memory: OwnedSemaphorePermit,
+    _memory: Reservation,
 }
 
 impl<'c> Batch<'c> {
@@ -325,39 +331,13 @@ impl<'c> Batch<'c> {
         fits || self.messages.is_empty()
     }
 
-    /// Acquires the memory for a message if it is available without waiting.
-    fn take_memory(&self, entry: &MessageIndexEntry) -> Option<OwnedSemaphorePermit> {
-        let memory = Arc::clone(&self.context.append_memory);
-        memory.try_acquire_many_owned(self.needed_kib(entry)).ok()
-    }
-
-    async fn wait_for_memory(
-        &self,
-        entry: &MessageIndexEntry,
-    ) -> Result<OwnedSemaphorePermit, CommandError> {
-        let memory = Arc::clone(&self.context.append_memory);
-        let memory = memory.acquire_many_owned(self.needed_kib(entry));
-        match tokio::time::timeout(MEMORY_TIMEOUT, memory).await {
-            Ok(Ok(memory)) => Ok(memory),
-            _ => Err(too_many()),
-        }
-    }
-
-    /// Memory for a message in KiB: twice its size, as its raw and its prepared form exist at the
-    /// same time.
-    fn needed_kib(&self, entry: &MessageIndexEntry) -> u32 {
-        let all = self.context.settings.imap.memory_max.as_usize() >> 10;
-        let needed = (u64::from(entry.size) * 2).div_ceil(1 << 10);
-        let saturated = |kib: u64| u32::try_from(kib).unwrap_or(u32::MAX);
-        saturated(needed).min(saturated(all as u64))
-    }
-
     async fn read(
         &mut self,
         entry: &MessageIndexEntry,
         detail: MessageDetail,
         read_ahead: &BodyReadAhead,
-        mut memory: OwnedSemaphorePermit,
+        threads: &BlockingPool,
+        mut memory: Reservation,
     ) -> Result<(), CommandError> {
         let (store, mut raw) = (&*self.context.store, detail.prefix);
         read_ahead
@@ -369,13 +349,14 @@ impl<'c> Batch<'c> {
                 &mut raw,
             )
             .await?;
+        let len = raw.len();
         let prepare = move || PreparedMessage::new(&raw);
-        let message = match self.context.blocking_pool.run(prepare).await {
+        let message = match threads.run_sized(len, prepare).await {
             Ok(message) => message?,
             Err(_) => return Err(too_many()),
         };
-        let kept_kib = message.stored_len().div_ceil(1 << 10);
-        drop(memory.split(memory.num_permits().saturating_sub(kept_kib)));
+        // The chunks, and their copies on the way to the shard.
+        memory.shrink_to(2 * message.stored_len() as u64);
         self.bytes += u64::from(entry.size);
         self.messages.push(BatchMessage {
             uid: entry.uid,

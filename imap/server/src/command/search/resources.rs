@@ -1,20 +1,17 @@
-//! Resource limits for SEARCH, SORT and THREAD: memory, and time spent on I/O threads.
+//! Resource limits for SEARCH, SORT and THREAD: time spent on I/O threads.
 
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use mailrook_imap_proto::response::ImapResponseCode;
 use mailrook_store_api::message_scan::{ScanError, SearchJob, SearchJobResult, SearchPool};
+use mailrook_types::AccountId;
 use tokio::sync::Semaphore;
 
 use crate::{
     MailAccessContext,
     command_result::{CommandError, MAILBOX_GONE, TaggedResponse},
 };
-
-/// Memory budget in KiB for messages held by all searches in this process. A message larger than
-/// the budget is searched by itself.
-pub(crate) const SEARCH_MEMORY_KIB: u32 = 256 << 10;
 
 /// Number of attempts to submit a job while the blocking pool is overloaded.
 const POOL_TRIES: u32 = 100;
@@ -25,9 +22,12 @@ const POOL_PAUSE: Duration = Duration::from_millis(100);
 /// Maximum number of messages that one search has on the blocking pool at a time, for fairness.
 const POOL_JOBS_MAX: usize = 8;
 
-/// Runs a computation on the blocking pool, so that it does not stall the I/O threads.
+/// Runs a computation over `len` bytes of an account's mail on the blocking pool, so that it does
+/// not stall the I/O threads.
 pub(crate) async fn run_on_blocking_pool<W, R>(
     context: &MailAccessContext,
+    account: AccountId,
+    len: usize,
     work: W,
     run: impl Fn(&W) -> R + Copy + Send + 'static,
 ) -> Result<R, CommandError>
@@ -35,10 +35,11 @@ where
     W: Send + Sync + 'static,
     R: Send + 'static,
 {
+    let pool = context.blocking_pool.for_account(account);
     let work = Arc::new(work);
     for _ in 0..POOL_TRIES {
         let job = Arc::clone(&work);
-        if let Ok(done) = context.blocking_pool.run(move || run(&job)).await {
+        if let Ok(done) = pool.run_sized(len, move || run(&job)).await {
             return Ok(done);
         }
         tokio::time::sleep(POOL_PAUSE).await;
@@ -64,14 +65,16 @@ impl From<ScanError> for CommandError {
 /// One search's share of the blocking pool.
 pub(super) struct PoolShare<'a> {
     context: &'a MailAccessContext,
+    account: AccountId,
     /// Free slots. The semaphore is never closed.
     slots: Semaphore,
 }
 
 impl PoolShare<'_> {
-    pub(super) fn new(context: &MailAccessContext) -> PoolShare<'_> {
+    pub(super) fn new(context: &MailAccessContext, account: AccountId) -> PoolShare<'_> {
         PoolShare {
             context,
+            account,
             slots: Semaphore::new(POOL_JOBS_MAX),
         }
     }
@@ -81,7 +84,9 @@ impl SearchPool for PoolShare<'_> {
     fn run(&self, job: SearchJob) -> BoxFuture<'_, Result<SearchJobResult, ScanError>> {
         Box::pin(async move {
             let _slot = self.slots.acquire().await;
-            let result = run_on_blocking_pool(self.context, job, SearchJob::run).await;
+            let result =
+                run_on_blocking_pool(self.context, self.account, job.cost(), job, SearchJob::run)
+                    .await;
             result.map_err(|_| ScanError::Overloaded)
         })
     }

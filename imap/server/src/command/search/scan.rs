@@ -214,8 +214,7 @@ impl MailboxScan {
                 source: ScanSource::Mailbox(self.mailbox),
                 query: self.program.clone(),
                 limits: LIMITS,
-                memory: Some(&self.context.search_memory),
-                pool: &PoolShare::new(&self.context),
+                pool: &PoolShare::new(&self.context, self.account),
             };
             Box::pin(scan.mark_matches(pending, &mut hits)).await?;
         }

@@ -98,7 +98,7 @@ pub(super) async fn sort_messages(
     };
     let table = match addition.known.memory_bytes() / len_each + count <= INLINE_MAX {
         true => addition.run(),
-        false => run_on_blocking_pool(&context, addition, TableUpdate::run).await?,
+        false => run_on_blocking_pool(&context, name.0, len, addition, TableUpdate::run).await?,
     };
     let table = Arc::new(table);
     context.sort_cache.0.insert(name, Arc::clone(&table));
