@@ -1,0 +1,85 @@
+//! Uses and owners of memory, and the report on them.
+
+use std::{net::IpAddr, time::Duration};
+
+/// Purpose of a reservation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum MemoryUse {
+    /// Mail received by SMTP, LMTP or submission.
+    Smtp,
+    /// APPEND, REPLACE, and COPY between accounts.
+    Imap,
+    /// JMAP requests, responses, uploads and new emails.
+    Jmap,
+    /// Local delivery from the queue.
+    Queue,
+    /// Searching, sorting and threading.
+    Search,
+    /// Bodies that are read before a client needs them.
+    ReadAhead,
+}
+
+impl MemoryUse {
+    /// All uses, in the order of their declaration.
+    pub const ALL: [MemoryUse; 6] = [
+        MemoryUse::Smtp,
+        MemoryUse::Imap,
+        MemoryUse::Jmap,
+        MemoryUse::Queue,
+        MemoryUse::Search,
+        MemoryUse::ReadAhead,
+    ];
+
+    /// Name in reports and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            MemoryUse::Smtp => "smtp",
+            MemoryUse::Imap => "imap",
+            MemoryUse::Jmap => "jmap",
+            MemoryUse::Queue => "queue",
+            MemoryUse::Search => "search",
+            MemoryUse::ReadAhead => "read_ahead",
+        }
+    }
+}
+
+/// Party that memory is charged to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum MemoryOwner {
+    /// Account, by its id.
+    Account(u64),
+    /// Clients in one network that have not logged in.
+    Network(IpAddr),
+    /// The server itself, and programs on its Unix sockets.
+    Server,
+}
+
+/// Snapshot of a pool.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PoolUsage {
+    /// Size of the pool in bytes.
+    pub total: u64,
+    /// Reserved bytes.
+    pub used: u64,
+    /// Number of waiting requests.
+    pub waiting: u64,
+    /// Figures of each use, in the order of [`MemoryUse::ALL`].
+    pub uses: Vec<UseUsage>,
+    /// The five owners with the most bytes, largest first.
+    pub top_owners: Vec<(MemoryOwner, u64)>,
+}
+
+/// Snapshot of one use of a pool.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UseUsage {
+    /// The use.
+    pub memory_use: MemoryUse,
+    /// Reserved bytes.
+    pub used: u64,
+    /// Number of waiting requests.
+    pub waiting: u64,
+    /// Requests that were refused or evicted since startup.
+    pub refusals: u64,
+    /// Time since the last refusal.
+    pub since_refusal: Option<Duration>,
+}
