@@ -1,7 +1,7 @@
 //! Restores accounts' mail from a backup. The client reads the backup, with a key that the server
 //! never sees.
 
-use std::{fmt::Display, sync::Arc};
+use std::{fmt::Display, sync::Arc, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -23,6 +23,7 @@ use mailrook_store_api::{
         CommandRefusal, MailboxRef, NewMailbox, NewMessage, RestoredNumbers, SERVER_MAILBOX_ID,
         ShardAnswer, ShardQuery,
     },
+    with_busy_wait_limit,
 };
 use mailrook_types::{
     AccountId, Address, BlobHash, Feature, MailboxName, ModSeq, SpecialUse, Timestamp, Uid, UidSet,
@@ -533,10 +534,9 @@ impl RequestHandler {
                 mailbox: mailbox.clone(),
                 messages: messages.map_err(internal)??,
             };
-            let added = self
-                .mailstore
-                .restore(&mut sequence, account.id, request)
-                .await?;
+            let adding = self.mailstore.restore(&mut sequence, account.id, request);
+            // The write must end within the lease of a folder restore.
+            let added = with_busy_wait_limit(Duration::ZERO, adding).await?;
             match added {
                 Err(CommandRefusal::NoSuchMailbox) if mailbox == MailboxRef::REPAIR_ONLY => {}
                 added => uids = uids.union(&added.map_err(refused)?.uids),

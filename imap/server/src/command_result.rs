@@ -181,6 +181,9 @@ fn refusal_reply(refusal: &CommandRefusal) -> TaggedResponse {
 /// Maps a store error to a response. An unavailable store is never reported as "no such mailbox".
 pub(crate) fn store_error_reply(error: &StoreError) -> TaggedResponse {
     match error {
+        StoreError::Unavailable(cause) if cause == StoreError::OVERLOADED => {
+            TaggedResponse::no(StoreError::OVERLOADED).with_code(ImapResponseCode::Unavailable)
+        }
         StoreError::Unavailable(_) => {
             TaggedResponse::no("the mail store is temporarily unavailable, try again later")
                 .with_code(ImapResponseCode::Unavailable)

@@ -1,5 +1,6 @@
 //! Errors of calls to the store.
 
+use mailrook_budget::OutOfMemory;
 use mailrook_types::UnexpectedReply;
 use thiserror::Error;
 
@@ -33,6 +34,18 @@ pub enum StoreError {
     /// Internal error: stored data cannot be decoded, or a reply does not match its request.
     #[error("the mail store failed: {0}")]
     Internal(String),
+}
+
+impl StoreError {
+    /// Text of [`StoreError::Unavailable`] for a large command that got no turn. It is meant for users.
+    pub const OVERLOADED: &'static str =
+        "this account or its shard has too many large commands waiting, try again later";
+}
+
+impl From<OutOfMemory> for StoreError {
+    fn from(error: OutOfMemory) -> StoreError {
+        StoreError::Unavailable(error.to_string())
+    }
 }
 
 impl From<UnexpectedReply> for StoreError {

@@ -13,6 +13,7 @@
 mod acl_inheritance;
 mod adoption;
 mod body_read_ahead;
+mod busy_wait;
 mod calls;
 mod chunk_codec;
 mod cluster_broadcast;
@@ -54,6 +55,7 @@ mod uploaded_files;
 pub use acl_inheritance::prevent_acl_inheritance;
 pub use adoption::AdoptionRequest;
 pub use body_read_ahead::BodyReadAhead;
+pub use busy_wait::{clamp_busy_wait, with_busy_wait_limit};
 pub use calls::{DirectoryCalls, MailstoreCalls, PendingCall, PendingOperation, QueueCalls};
 pub use chunk_codec::{copy_body_range, decompress_chunk, to_legacy_chunk};
 pub use cluster_broadcast::ClusterBroadcast;
@@ -81,6 +83,7 @@ pub use stall_observer::{StallObserver, current_stall_observer, with_stall_obser
 pub use transmission_begin::TransmissionBegin;
 pub use uploaded_files::{UploadError, UploadedFile, UploadedFiles};
 
+pub use mailrook_budget as budget;
 pub use mailrook_meta as meta;
 pub use mailrook_shard as shard;
 

@@ -6,7 +6,10 @@ use futures::{FutureExt, future};
 use mailrook_mailbox::{
     CommandRefusal, DeliverCommand, DeliverCommandRecipient, DeliveryOutcome, shard_command,
 };
-use mailrook_store_api::{DeliveryRequest, OperationTracker, PreparedActions, StoreError};
+use mailrook_store_api::{
+    DeliveryRequest, OperationTracker, PreparedActions, StoreError,
+    shard::limits::CONFIRMED_KEY_RETENTION, with_busy_wait_limit,
+};
 use mailrook_types::{Feature, OperationId, ShardId};
 use tokio::time::{Instant, timeout_at};
 
@@ -29,6 +32,11 @@ const REPAIR_ATTEMPTS_MAX: usize = 4;
 /// Maximum duration of a delivery with all recipients, uploads and slow shards: half the time that the sender waits
 /// (RFC 5321 §4.5.3.2.6) before it sends the message again.
 const DELIVERY_MAX: Duration = Duration::from_secs(5 * 60);
+
+/// Longest wait for a busy shard. An attempt that reached the log after `CONFIRMED_KEY_RETENTION`
+/// could duplicate the sender's retry, so this leaves time for one more call.
+pub(crate) const DELIVERY_BUSY_WAIT_MAX: Duration =
+    CONFIRMED_KEY_RETENTION.saturating_sub(Duration::from_secs(30));
 
 type Outcome = Result<DeliveryOutcome, StoreError>;
 
@@ -57,7 +65,8 @@ impl StoreClient {
             let delivering = timeout_at(end, self.deliver_part(part, &delivery));
             delivering.map(|done| done.unwrap_or_else(|_elapsed| Err(late())))
         };
-        let sent = future::join_all(parts.iter().map(deliver)).await;
+        let sending = future::join_all(parts.iter().map(deliver));
+        let sent = with_busy_wait_limit(DELIVERY_BUSY_WAIT_MAX, sending).await;
         for (part, answer) in parts.iter().zip(sent) {
             match answer {
                 Ok(answers) => {

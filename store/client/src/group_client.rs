@@ -495,6 +495,9 @@ impl From<AttemptError> for StoreError {
             GroupFailure::Full { .. } => StoreError::Full(text),
             GroupFailure::Internal(_) => StoreError::Internal(text),
             GroupFailure::Damaged { .. } => StoreError::Damaged(text),
+            _ if failure.is_overload() => {
+                StoreError::Unavailable(StoreError::OVERLOADED.to_owned())
+            }
             _ => StoreError::Unavailable(text),
         }
     }

@@ -17,12 +17,13 @@ use mailrook_mailbox::{
 };
 use mailrook_store_api::{
     EnqueueReceipt, JobReportWithDsn, MailQueue, OutgoingMessage, QueueCalls, StoreError,
-    StoreFuture, Transmission, TransmissionBegin,
+    StoreFuture, Transmission, TransmissionBegin, with_busy_wait_limit,
 };
 use mailrook_types::{BlobHash, Call, Feature, ShardId, Timestamp};
 
 use crate::{
     StoreClient,
+    deliver::DELIVERY_BUSY_WAIT_MAX,
     group_client::{internal, one_result_each},
     read_offload::ReadPool,
 };
@@ -324,7 +325,8 @@ impl MailQueue for StoreClient {
         Transmission { key, begun }: Transmission,
         claim: Option<JobClaimRequest>,
     ) -> StoreFuture<'_, EnqueueReceipt> {
-        async move { self.enqueue_now(&mail, Some(key), Some(begun), claim).await }.boxed()
+        let enqueue = async move { self.enqueue_now(&mail, Some(key), Some(begun), claim).await };
+        with_busy_wait_limit(DELIVERY_BUSY_WAIT_MAX, enqueue).boxed()
     }
 
     fn confirm_enqueue_acks(&self, confirmed: Vec<EnqueueAckConfirmation>) -> StoreFuture<'_, ()> {

@@ -4,7 +4,7 @@
 //! must be a single command to be atomic: if the remaining data does not fit in a Raft log entry,
 //! it is sent as one more upload.
 
-use std::{borrow::Cow, time::Duration};
+use std::{borrow::Cow, pin::pin, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_cluster::simulation;
@@ -236,8 +236,15 @@ impl StoreClient {
                 expires,
                 chunk,
             });
-            groups.write_shard(shard, &call).await?.map_err(internal)?;
-            permit.complete();
+            let mut write = pin!(groups.write_shard(shard, &call));
+            if let Ok(written) = timeout(groups.deadline(), &mut write).await {
+                written?.map_err(internal)?;
+                permit.complete();
+            } else {
+                // The shard is busy, and the leader's other shards need the window.
+                drop(permit);
+                write.await?.map_err(internal)?;
+            }
             Ok(())
         };
         let mut chunks = Vec::new();

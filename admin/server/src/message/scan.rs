@@ -13,6 +13,7 @@ use mailrook_store_api::{
     },
     meta::AccountRecord,
     shard::MessageIndexEntry,
+    with_busy_wait_limit,
 };
 use mailrook_types::{AccountId, Envelope, SystemFlags, Uid, UidSet};
 use tokio::time::Instant;
@@ -107,7 +108,7 @@ impl<'a> Scan<'a> {
         if self.cursor.unreachable_shards.contains(&shard) {
             return Err(format!("shard {shard} is unreachable"));
         }
-        let result = self.search_account(record).await;
+        let result = with_busy_wait_limit(PAGE_TIME, self.search_account(record)).await;
         if matches!(result, Err(StoreError::Unavailable(_))) {
             self.cursor.unreachable_shards.push(shard);
         }
@@ -191,7 +192,6 @@ impl<'a> Scan<'a> {
             source: ScanSource::Mailbox(mailbox),
             query: self.criteria.clone(),
             limits: LIMITS,
-            memory: None,
             pool: &RuntimePool,
         };
         let mut last = None;

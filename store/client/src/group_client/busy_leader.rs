@@ -9,6 +9,7 @@ mod tests;
 use std::{pin::Pin, time::Duration};
 
 use mailrook_pacing::Backoff;
+use mailrook_store_api::clamp_busy_wait;
 use mailrook_transport::NodeCallError;
 use mailrook_types::ShardId;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -19,7 +20,7 @@ use crate::{
     wire::{self, BUSY_PROBE, GroupFailure, StoreRequestKind},
 };
 
-/// Longest call to a busy shard: within the five minutes that a delivery may take.
+/// Longest call to a busy shard, unless the caller has set a lower limit.
 pub(super) const BUSY_WAIT_MAX: Duration = Duration::from_secs(4 * 60);
 
 /// Interval between probes: three fit into the timeout of an attempt.
@@ -78,7 +79,7 @@ impl CallDeadline {
     fn restart(&mut self) {
         if self.timeout > TRY_MAX {
             let restarted = (Instant::now() + self.timeout).min(self.begun + BUSY_WAIT_MAX);
-            self.at = self.at.max(restarted);
+            self.at = self.at.max(clamp_busy_wait(restarted));
         }
     }
 }

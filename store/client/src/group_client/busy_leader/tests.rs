@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_cluster::{ConsensusGroup, GroupError, GroupStatus, GroupWatch, RaftRole};
 use mailrook_kv::ReadView;
-use mailrook_store_api::StoreError;
+use mailrook_store_api::{StoreError, with_busy_wait_limit};
 use mailrook_test_network::MemoryNetworkHub;
 use mailrook_transport::RequestHandlers;
 use mailrook_types::NodeId;
@@ -148,6 +148,18 @@ async fn command_waits_for_its_outcome_while_the_leader_makes_progress() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn caller_limits_only_the_extra_time() {
+    for from in [LEADER, OTHER] {
+        for (limit, expected) in [(0, 20), (50, 50)] {
+            let call = propose(from, true, |_| (90, None));
+            let (result, seconds, _) = with_busy_wait_limit(Duration::from_secs(limit), call).await;
+            assert!(result.is_err());
+            assert_eq!(seconds, expected);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn hung_leader_gets_no_extra_time() {
     for (from, expected_attempts) in [(LEADER, 1), (OTHER, 4)] {
         let (result, seconds, attempts) = propose(from, false, |_| (90, None)).await;
@@ -161,7 +173,7 @@ async fn overload_is_final_only_if_no_attempt_is_in_doubt() {
     for from in [LEADER, OTHER] {
         let (result, seconds, _) = propose(from, true, |_| (0, Some(GroupError::Overloaded))).await;
         assert!(seconds <= 20);
-        let expected = GroupError::Overloaded.to_string();
+        let expected = StoreError::OVERLOADED;
         assert!(matches!(result, Err(StoreError::Unavailable(text)) if text == expected));
         let script = |attempt| match attempt {
             0 => (0, Some(GroupError::OutcomeUnknown)),

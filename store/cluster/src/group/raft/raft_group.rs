@@ -181,6 +181,9 @@ pub(super) fn config(shard: ShardId, elects: bool) -> Result<Arc<Config>, GroupE
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: 0,
         purge_batch_size: 1,
+        // Each commit takes a slot until it is applied, and a full queue blocks the Raft core, with
+        // its heartbeats. One long command could fill the default of 1,024. Unused slots cost nothing.
+        state_machine_channel_size: Some(65_536),
         ..Config::default()
     };
     Ok(Arc::new(config.validate().map_err(stopped)?))
