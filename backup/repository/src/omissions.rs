@@ -68,13 +68,17 @@ impl Repository {
             let values = self.omitted_values(&id)?;
             lists.insert(id, values);
         }
-        let (mut wanted, mut found) = (BTreeSet::new(), HashSet::new());
+        let (mut wanted, mut found) = (BTreeSet::<OmittedValue>::new(), HashSet::new());
         for snapshot in snapshots.iter().rev() {
             let mut omitted = lists.remove(&snapshot.id).unwrap_or_default();
-            if !wanted.is_subset(&omitted) {
+            // A snapshot whose list is damaged may have, or omit, any value.
+            let wants_any = wanted.contains(&UNKNOWN);
+            if wants_any || !wanted.is_subset(&omitted) {
                 found.insert(&snapshot.id);
             }
-            if !omitted.contains(&UNKNOWN) {
+            if wants_any {
+                wanted.clone_from(&omitted);
+            } else if !omitted.contains(&UNKNOWN) {
                 wanted = &wanted & &omitted;
             }
             if kept.iter().any(|one| one.id == snapshot.id) {
@@ -177,6 +181,20 @@ mod tests {
                 .unwrap()
                 .is_empty()
         );
+    }
+
+    #[test]
+    fn damaged_list_does_not_cost_the_last_copy() {
+        let site = Site::new();
+        let writer = site.create();
+        let ids = [(1, ""), (2, ""), (3, "a"), (4, "a")]
+            .map(|(day, omitted)| back_up(&writer, day, omitted.as_bytes()));
+        let list = site.folder().join(file_name(&ids[3]));
+        std::fs::remove_file(&list).unwrap();
+        std::fs::write(&list, "damaged").unwrap();
+        writer.prune(&KEEP_NEWEST, 4 * DAY_MS + 1).unwrap();
+        let kept = writer.snapshots().unwrap().into_iter();
+        assert_eq!(Vec::from_iter(kept.map(|one| one.id)), ids[1..]);
     }
 
     #[test]
