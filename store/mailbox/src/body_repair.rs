@@ -79,7 +79,7 @@ fn repair_from_chunk(
         }
         by_digest = has_parts.then(|| stored_chunk::by_digest(&split, &digests));
     }
-    if stored.is_none() {
+    if stored.is_none() && is_damaged(view, &chunk_key) {
         // The parts of another encoding cannot be referenced without changing records.
         let value = by_digest.unwrap_or_else(|| stored_chunk::self_contained(intact));
         view.put(KeySpace::Body, chunk_key, value);
@@ -96,11 +96,12 @@ fn repair_from_upload(
     // The upload has already repaired its parts, so a large attachment is not read again.
     if parts(&chunk_key)? == parts(upload_key)? {
         if read_value(view, &chunk_key).is_none()
+            && is_damaged(view, &chunk_key)
             && let Some(intact) = read_value(view, upload_key)
         {
             view.put(KeySpace::Body, chunk_key, intact);
         }
-    } else if read_chunk(view, &chunk_key).is_none()
+    } else if is_damaged(view, &chunk_key)
         && let Some(intact) = read_chunk(view, upload_key)
     {
         view.put(
@@ -112,7 +113,15 @@ fn repair_from_upload(
     Ok(())
 }
 
-/// Returns `None` for a damaged chunk. A restore puts an empty chunk in place of a lost one.
+/// False after a transient error, so that an intact chunk keeps the encoding of the other replicas.
+fn is_damaged(view: &dyn WriteView, key: &[u8]) -> bool {
+    match stored_chunk::get(view.as_read_view(), key) {
+        Ok(chunk) => chunk.is_none_or(|chunk| chunk.bytes.is_empty()),
+        Err(error) => matches!(error, KvError::Damaged(_)),
+    }
+}
+
+/// Returns `None` for an unreadable chunk. A restore puts an empty chunk in place of a lost one.
 fn read_chunk(view: &dyn WriteView, key: &[u8]) -> Option<BodyChunk> {
     let chunk = stored_chunk::get(view.as_read_view(), key).ok()?;
     chunk.filter(|chunk| !chunk.bytes.is_empty())

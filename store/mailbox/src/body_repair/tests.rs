@@ -15,15 +15,19 @@ use crate::{
 };
 
 const CORRUPT: &[u8] = b"corrupt";
+const UNAVAILABLE: &[u8] = b"unavailable";
 const TO_INBOX: MailboxRef = MailboxRef::Id(INBOX);
 
-/// View in which a [`CORRUPT`] value fails its checksum.
+/// View in which a [`CORRUPT`] value fails its checksum, and an [`UNAVAILABLE`] one cannot be read.
 struct Checksummed<'a>(&'a dyn ReadView);
 
 impl ReadView for Checksummed<'_> {
     fn get(&self, space: KeySpace, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
         match self.0.get(space, key)? {
             Some(value) if value == CORRUPT => Err(KvError::Damaged("CRC mismatch".to_owned())),
+            Some(value) if value.starts_with(UNAVAILABLE) => {
+                Err(KvError::Engine("too many open files".to_owned()))
+            }
             value => Ok(value),
         }
     }
@@ -167,6 +171,23 @@ fn other_encoding_replaces_only_a_damaged_chunk() {
                 let read = crate::body::chunks(&store.snapshot(), &body(1).hash, 0, 1);
                 assert_eq!(read.unwrap(), Some(vec![expected.clone()]));
             }
+        }
+    }
+}
+
+#[test]
+fn transient_error_changes_no_encoding() {
+    let old = BodyChunk {
+        codec: BodyChunkCodec::Raw,
+        bytes: UNAVAILABLE.to_vec(),
+    };
+    for new in [text_chunk(), split_chunk(&["one"])] {
+        for (was_uploaded, is_uploaded) in TRANSFERS {
+            let world = World::new();
+            apply(&world, &commands(1, TO_INBOX, 1, &old, was_uploaded));
+            let before = values(&world.store);
+            apply(&world, &commands(2, TO_INBOX, 1, &new, is_uploaded));
+            assert_eq!(values(&world.store), before);
         }
     }
 }
