@@ -64,7 +64,11 @@ impl MailTransfer<'_, '_> {
         for some in messages.chunks(RestoreStep::DIGESTS_MAX) {
             let digests = some.iter().map(digest).collect();
             let call = restore_calls::find_damaged(self.target.address.clone(), digests);
-            let found = self.target.call(call)?;
+            let found = match self.target.call(call) {
+                // Up to version 0.3.0, servers cannot repair. Missing mail is still restored.
+                Err(RestoreError::Refused(why)) if why.contains("unknown variant") => break,
+                found => found?,
+            };
             damaged.extend(
                 some.iter()
                     .copied()
