@@ -24,10 +24,15 @@ const REDIRECTS_MAX: usize = 4;
 /// Timeout for an image, including redirects and queueing.
 pub(super) const FETCH_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// Maximum concurrent fetches per node, for all users.
+const FETCHES_MAX: usize = 64;
+
 /// HTTP client for remote images in messages.
 pub struct ImageFetcher {
     client: GuardedClient,
     turns: Semaphore,
+    /// Memory for bodies, with one permit per byte. A host that has not responded holds none.
+    pub(super) memory: Semaphore,
 }
 
 /// Raster image.
@@ -61,7 +66,8 @@ impl ImageFetcher {
     pub fn new(client: GuardedClient) -> ImageFetcher {
         ImageFetcher {
             client,
-            turns: Semaphore::new(MemoryShare::RemoteImages.as_usize() / IMAGE_BYTES_MAX),
+            turns: Semaphore::new(FETCHES_MAX),
+            memory: Semaphore::new(MemoryShare::RemoteImages.as_usize()),
         }
     }
 
@@ -70,7 +76,7 @@ impl ImageFetcher {
         let fetching = async {
             // The semaphore is never closed.
             let _turn = self.turns.acquire().await;
-            read_image(self.follow_redirects(url).await?).await
+            self.read_image(self.follow_redirects(url).await?).await
         };
         let fetched = timeout(FETCH_TIMEOUT, fetching).await;
         fetched.unwrap_or(Err(ImageError::Timeout))
@@ -103,16 +109,21 @@ impl ImageFetcher {
             OutboundError::Timeout => ImageError::Timeout,
         })
     }
-}
 
-async fn read_image(response: HttpResponse) -> Result<Image, ImageError> {
-    if response.status() != StatusCode::OK {
-        return Err(ImageError::Status(response.status()));
+    async fn read_image(&self, response: HttpResponse) -> Result<Image, ImageError> {
+        if response.status() != StatusCode::OK {
+            return Err(ImageError::Status(response.status()));
+        }
+        let length = response.headers().get(header::CONTENT_LENGTH);
+        let length = length.and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
+        let bytes_max = length.unwrap_or(IMAGE_BYTES_MAX).min(IMAGE_BYTES_MAX);
+        // The semaphore is never closed.
+        let _memory = self.memory.acquire_many(bytes_max as u32).await;
+        let content = response.body(bytes_max).await;
+        let content = content.map_err(|_| ImageError::Incomplete)?;
+        Ok(Image {
+            media_type: raster_media_type(&content).ok_or(ImageError::NoRasterImage)?,
+            content,
+        })
     }
-    let content = response.body(IMAGE_BYTES_MAX).await;
-    let content = content.map_err(|_| ImageError::Incomplete)?;
-    Ok(Image {
-        media_type: raster_media_type(&content).ok_or(ImageError::NoRasterImage)?,
-        content,
-    })
 }

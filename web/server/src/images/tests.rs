@@ -150,6 +150,18 @@ async fn only_raster_images_of_a_bounded_size_are_passed_on() {
 }
 
 #[tokio::test]
+async fn image_takes_only_its_own_memory_and_a_silent_site_none() {
+    let (site, mut fetcher) = (SenderSite::start().await, fetcher());
+    fetcher.memory = tokio::sync::Semaphore::new(PNG.len());
+    let (silent, logo) = (site.url("/silent"), site.url("/logo.png"));
+    tokio::select! {
+        biased;
+        ended = fetcher.fetch(&silent) => panic!("{ended:?}"),
+        image = fetcher.fetch(&logo) => assert_eq!(image.unwrap().content, PNG),
+    }
+}
+
+#[tokio::test]
 async fn neither_a_name_nor_a_redirect_leads_inside() {
     let (site, fetcher) = (SenderSite::start().await, fetcher());
     let port = site.inside_port;
