@@ -21,6 +21,10 @@ use crate::{Mailstore, StoreError};
 /// night.
 const IDLE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// Factor by which a single segment may exceed the capacity. A full one outweighs the smallest index,
+/// and every search would otherwise build and discard it.
+const OVERSIZE_FACTOR: u64 = 8;
+
 /// Minimum number of messages added to a segment at once, because each addition copies the segment.
 /// A smaller number is scanned instead, which takes about 0.1 ms.
 const ADDED_MIN: u32 = 32;
@@ -62,6 +66,7 @@ impl SearchIndex {
         };
         let segments = Cache::builder()
             .max_capacity(capacity_bytes as u64)
+            .max_entry_weight(OVERSIZE_FACTOR.saturating_mul(capacity_bytes as u64))
             .weigher(weight)
             .eviction_policy(EvictionPolicy::Lru)
             .time_to_idle(IDLE_MAX);

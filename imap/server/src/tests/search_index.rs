@@ -177,6 +177,22 @@ async fn a_mailbox_larger_than_the_index_stays_partly_indexed() {
     assert!(queries("SEARCH 121:240 BODY zebrafish").await > overhead);
 }
 
+#[tokio::test]
+async fn segment_larger_than_the_index_is_built_once() {
+    let rig = Rig::new().await;
+    Generator::new(0).restore(&rig, "INBOX", 4_096).await;
+    let small = rig.with_search_index(4_000);
+    let mut client = small.selected().await;
+    let mut queries = async |command| {
+        let before = rig.twin.mail_queries();
+        run(&mut client, command).await;
+        rig.twin.mail_queries() - before
+    };
+    queries("SEARCH BODY zebrafish").await;
+    let overhead = queries("SEARCH ALL").await;
+    assert_eq!(queries("SEARCH BODY zebrafish").await, overhead);
+}
+
 /// Counts the queries of a first text search, beyond those of any search.
 async fn first_search_queries(rig: &Rig) -> u64 {
     let mut client = rig.selected().await;
