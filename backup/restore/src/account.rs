@@ -19,7 +19,6 @@ use super::{
     error::RestoreError,
     live_account::LiveAccount,
     live_directory::{LiveDirectory, is_same_account},
-    losses::Losses,
     mail_transfer::MailTransfer,
     observer::RestoreObserver,
     policies::{restore_own_policies, restore_policies},

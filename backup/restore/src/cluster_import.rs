@@ -295,7 +295,7 @@ fn fill_records(
         let written = failed.map_or_else(|| group.write(batch), Err);
         written.map_err(write_error)?;
     }
-    Ok(source.position(shard)?)
+    source.position(shard)
 }
 
 fn clear_records(group: &GroupImport) -> Result<(), KvError> {
