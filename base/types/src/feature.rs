@@ -40,8 +40,8 @@ macro_rules! features {
     };
 }
 
-// The description is the subject of "... needs feature level N". `Relaying` and `HealthReports`
-// depend on a node's own highest level, and all others on the cluster's.
+// The description is the subject of "... needs feature level N". `Relaying`, `HealthReports` and
+// `LeaderBackoff` depend on a node's own highest level, and all others on the cluster's.
 features! {
     Base = 1, "the mail store";
     LostNodes = 2, "replacing a lost node";
@@ -126,6 +126,8 @@ features! {
     AccountAliases = 14, "looking up the aliases of an account";
     TeamIdentities = 14, "a sending identity of a team mailbox";
     ExtendedLdapSync = 14, "syncing names, contacts and permitted senders from LDAP";
+
+    LeaderBackoff = 15, "reporting a node's leader backoff to its peers";
 }
 
 impl Feature {

@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures::future::join_all;
-use mailrook_cluster::{GroupStatus, Node, RaftRole, ReplicaRepair};
+use mailrook_cluster::{GroupStatus, Node, NodeHealth, RaftRole, ReplicaRepair};
 use mailrook_meta::{
     ClusterSettings, LIST_MAX, NodeRecord, NodeState, ShardPlacement, meta_list, meta_query,
 };
@@ -153,6 +153,7 @@ impl ClusterState {
                 disk_full: report.is_some_and(|report| report.disk_full),
                 degraded: report.and_then(NodeReport::degraded),
                 fsync_ms: health.map_or(0, |health| health.latencies.fsync_ms),
+                is_in_leader_backoff: health.is_some_and(|health| health.is_in_leader_backoff),
             })
         };
         PlacementInput {
@@ -299,6 +300,21 @@ async fn report(
         return Some((id, NodeReport::from_node(node)));
     }
     let deadline = Instant::now() + REPORT_MAX;
+    if record.levels.highest >= Feature::LeaderBackoff.level() {
+        let call = control_call::report_with_backoff(members);
+        match call.send(&**network, id, deadline).await {
+            Ok((mut report, health, repairs, is_in_leader_backoff)) => {
+                report.health = health.map(|health| NodeHealth {
+                    is_in_leader_backoff,
+                    ..health
+                });
+                report.repairs = repairs;
+                return Some((id, report));
+            }
+            Err(ControlCallError::Unsupported(_)) => {}
+            Err(_) => return None,
+        }
+    }
     if record.levels.highest >= Feature::HealthReports.level() {
         let call = control_call::report_with_health(members);
         match call.send(&**network, id, deadline).await {

@@ -52,6 +52,13 @@ pub(crate) fn report_with_health(
     ControlCall::new(ControlRequest::ReportWithHealth(members))
 }
 
+/// Like [`report_with_health`], but also asks whether the node is in leader backoff.
+pub(crate) fn report_with_backoff(
+    members: Option<MemberListDigest>,
+) -> ControlCall<(NodeReport, Option<NodeHealth>, Vec<ReplicaRepair>, bool)> {
+    ControlCall::new(ControlRequest::ReportWithBackoff(members))
+}
+
 /// Requests the state of a node's credentials.
 pub(crate) fn credential_status() -> ControlCall<NodeCredentialStatus> {
     ControlCall::new(ControlRequest::CredentialStatus)

@@ -107,6 +107,12 @@ impl ControlService {
                 }
                 Ok(NodeReport::from_node(&node).encode_with_health())
             }
+            ControlRequest::ReportWithBackoff(members) => {
+                if let Some(members) = members {
+                    self.announced_members.announce(members);
+                }
+                Ok(NodeReport::from_node(&node).encode_with_backoff())
+            }
             ControlRequest::Addresses(nodes) => {
                 let book = self.context()?.member_list.address_book();
                 Ok(wire::encode_message(&book.claims(&nodes)))
@@ -178,6 +184,7 @@ impl ControlService {
             | ControlRequest::Report
             | ControlRequest::ReportToController(_)
             | ControlRequest::ReportWithHealth(_)
+            | ControlRequest::ReportWithBackoff(_)
             | ControlRequest::Addresses(_)
             | ControlRequest::Digest(..)
             | ControlRequest::PeerService(_) => Ok(()),

@@ -53,6 +53,15 @@ impl NodeReport {
     pub(crate) fn encode_with_health(&self) -> Bytes {
         wire::encode_message(&(self, &self.health, &self.repairs))
     }
+
+    /// Encodes the reply to a request for the report with its health and its leader backoff.
+    pub(crate) fn encode_with_backoff(&self) -> Bytes {
+        let backoff = self
+            .health
+            .as_ref()
+            .is_some_and(|health| health.is_in_leader_backoff);
+        wire::encode_message(&(self, &self.health, &self.repairs, backoff))
+    }
 }
 
 #[cfg(test)]
@@ -74,6 +83,8 @@ mod tests {
             groups: Vec::new(),
             health: Some(NodeHealth {
                 degraded: Some(degraded),
+                slow_disk: Some((SlowOperation::Fsync, 100)),
+                is_in_leader_backoff: true,
                 ..NodeHealth::default()
             }),
             repairs: Vec::new(),
@@ -81,6 +92,10 @@ mod tests {
         assert_eq!(wire::encode_message(&report)[..], [0, 1, 7, 0]);
         let with_health = [0, 1, 7, 0, 1, 0, 0, 0, 0, 0, 0, 1, 0, 100, 2, 0];
         assert_eq!(report.encode_with_health()[..], with_health);
+        assert_eq!(
+            report.encode_with_backoff()[..],
+            [&with_health[..], &[1]].concat()
+        );
         assert_eq!(report.degraded().unwrap(), "slow fsync");
     }
 }

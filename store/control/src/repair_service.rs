@@ -82,6 +82,7 @@ impl RepairService {
                 Ok(wire::encode_message(&self.report()))
             }
             ControlRequest::ReportWithHealth(_) => Ok(self.report().encode_with_health()),
+            ControlRequest::ReportWithBackoff(_) => Ok(self.report().encode_with_backoff()),
             ControlRequest::DropReplica(shard) | ControlRequest::RemoveReplica(shard, _) => {
                 let own = self.node.node_id();
                 check_placement(&*self.directory, own, shard, false).await?;

@@ -52,6 +52,9 @@ pub(crate) enum ControlRequest {
     /// Requests a report followed by the node's health. The controller adds the digest of the member
     /// list. Requires [`Feature::HealthReports`](mailrook_types::Feature::HealthReports).
     ReportWithHealth(Option<MemberListDigest>),
+    /// Like [`ControlRequest::ReportWithHealth`], followed by a flag for the node's leader backoff.
+    /// Requires [`Feature::LeaderBackoff`](mailrook_types::Feature::LeaderBackoff).
+    ReportWithBackoff(Option<MemberListDigest>),
 }
 
 /// Wire form of an error inside a reply: its text. The receiver converts it to a typed error.
@@ -94,6 +97,15 @@ mod tests {
             .to_string();
         assert!(is_unsupported_request_error(&refusal), "{refusal}");
         assert!(!is_unsupported_request_error("the group has no leader"));
+    }
+
+    #[test]
+    fn report_requests_keep_their_encoding() {
+        let requests = [
+            ControlRequest::ReportWithHealth(None),
+            ControlRequest::ReportWithBackoff(None),
+        ];
+        assert_eq!(encode_message(&requests)[..], [0, 15, 0, 16, 0]);
     }
 
     #[test]

@@ -21,6 +21,7 @@ fn view(nodes: u64, shards: u32) -> PlacementInput {
         disk_full: false,
         degraded: None,
         fsync_ms: 0,
+        is_in_leader_backoff: false,
     };
     let group = |shard: u32| {
         let first = u64::from(shard) % nodes;

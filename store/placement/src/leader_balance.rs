@@ -157,6 +157,7 @@ pub(crate) fn can_take_leadership(
         && cluster.is_up_to_date(group, id)
         && cluster.has_quorum(&group.voters)
         && !has_slow_log(cluster, group)
+        && !cluster.is_backing_off(group, id)
 }
 
 /// True if a voter that the group relies on has a slow disk.

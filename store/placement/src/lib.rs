@@ -33,6 +33,7 @@ mod account_balance;
 mod action;
 mod auto_balance;
 mod cluster_index;
+mod leader_backoff;
 mod leader_balance;
 mod leader_preference;
 mod loss_forecast;

@@ -44,6 +44,8 @@ pub struct PlacementNode {
     pub degraded: Option<String>,
     /// Latency of the node's log writes in milliseconds; 0 if it is unknown.
     pub fsync_ms: u32,
+    /// True if the node has crashed repeatedly, and should not lead yet.
+    pub is_in_leader_backoff: bool,
 }
 
 /// State of a node according to the directory.

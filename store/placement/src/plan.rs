@@ -7,6 +7,7 @@ use mailrook_types::{NodeId, ShardId};
 use crate::{
     PlacementAction, PlacementGroup, PlacementInput, PlannedAction,
     cluster_index::{ClusterIndex, CountsByNode, count_of},
+    leader_backoff::next_backoff_transfer,
     leader_balance::LeaderAssignment,
     leader_preference::next_fail_back,
     replica_balance::balance_replicas,
@@ -52,7 +53,9 @@ pub fn plan(input: &PlacementInput) -> Vec<PlannedAction> {
         if actions.len() >= ACTIONS_MAX {
             break;
         }
-        let transfer = next_fail_back(&cluster, &mut leaders, &mut busy, planned_transfers > 0)
+        let has_others = planned_transfers > 0;
+        let transfer = next_backoff_transfer(&cluster, &mut leaders, &mut busy, has_others)
+            .or_else(|| next_fail_back(&cluster, &mut leaders, &mut busy, has_others))
             .or_else(|| leaders.next_balancing_transfer(&cluster, &mut busy));
         match transfer {
             Some(planned) => actions.push(planned),

@@ -102,7 +102,14 @@ fn successor(
         .copied()
         .filter(|id| group.leader != Some(*id) && could_lead(cluster, group, *id))
         .filter(|id| cluster.is_up_to_date(group, *id))
-        .min_by_key(|id| (!cluster.is_preferred_leader(*id), count_of(leads, *id), *id))
+        .min_by_key(|id| {
+            (
+                cluster.is_backing_off(group, *id),
+                !cluster.is_preferred_leader(*id),
+                count_of(leads, *id),
+                *id,
+            )
+        })
 }
 
 /// True if the node can become the group's leader once it has the latest entries.

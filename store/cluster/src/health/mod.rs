@@ -6,6 +6,7 @@
 
 mod outlier_detector;
 mod progress_timer;
+mod slow_disk_detector;
 
 use std::{fmt, time::Duration};
 
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use outlier_detector::{HealthSample, OutlierDetector};
 pub(crate) use progress_timer::{InFlight, ProgressTimer};
+pub(crate) use slow_disk_detector::SlowDiskDetector;
 
 /// Interval between samples. Longer periods are counted in samples, so that time during which the
 /// process did not run is no evidence.
@@ -33,6 +35,14 @@ pub struct NodeHealth {
     pub round_trips_ms: Vec<(NodeId, u32)>,
     /// Set while the node is, or recently was, much slower than its peers.
     pub degraded: Option<Degradation>,
+    /// Disk operation that is persistently slow, whatever the peers measure, with its latency in
+    /// milliseconds. It degrades no node, and is not sent.
+    #[serde(skip)]
+    pub slow_disk: Option<(SlowOperation, u32)>,
+    /// True until [`NodeOptions::leader_backoff`](crate::NodeOptions::leader_backoff) has elapsed.
+    /// Sent separately, because this encoding is frozen.
+    #[serde(skip)]
+    pub is_in_leader_backoff: bool,
 }
 
 impl NodeHealth {

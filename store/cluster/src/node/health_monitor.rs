@@ -23,7 +23,7 @@ use super::{
 use crate::{
     Degradation, Latencies, NodeHealth,
     group::raft::RaftGroup,
-    health::{HealthSample, OutlierDetector, SAMPLE_INTERVAL, millis},
+    health::{HealthSample, OutlierDetector, SAMPLE_INTERVAL, SlowDiskDetector, millis},
 };
 
 /// Number of peers with which a node compares itself. It bounds the cost in a large cluster.
@@ -54,7 +54,9 @@ pub(super) struct PublishedHealth {
 impl Node {
     /// Returns the node's latest measurements and verdict, without waiting for the disk.
     pub fn health(&self) -> NodeHealth {
-        self.inner.health.lock().report.clone()
+        let mut health = self.inner.health.lock().report.clone();
+        health.is_in_leader_backoff = Instant::now() < self.inner.leader_backoff_until;
+        health
     }
 }
 
@@ -69,6 +71,7 @@ pub(super) fn start(inner: &Arc<NodeInner>) -> JoinHandle<()> {
 #[derive(Default)]
 struct HealthMonitor {
     detector: OutlierDetector,
+    slow_disk: SlowDiskDetector,
     peers: BTreeMap<NodeId, MonitoredPeer>,
     probes: FuturesUnordered<BoxFuture<'static, (NodeId, Option<PeerHealth>)>>,
     samples: u64,
@@ -109,15 +112,15 @@ impl HealthMonitor {
                         peer.record(health);
                     }
                 }
-                _ = tick.tick() => {
+                due = tick.tick() => {
                     let Some(node) = node.upgrade() else { return };
-                    self.tick(&node);
+                    self.tick(&node, due.elapsed());
                 }
             }
         }
     }
 
-    fn tick(&mut self, node: &NodeInner) {
+    fn tick(&mut self, node: &NodeInner, scheduling_delay: Duration) {
         let (running, stopped): (Vec<_>, Vec<_>) =
             (node.groups().into_iter()).partition(|group| group.is_running());
         let interval = (SAMPLES_PER_PROBE * self.peers.len().max(4) as u64).div_ceil(4);
@@ -125,7 +128,10 @@ impl HealthMonitor {
             self.probe_peers(node, &running);
         }
         self.samples += 1;
+        let fsync_ms = node.log.fsync_timer().slowest_finished_ms();
         let (latencies, replicas) = sample_timers(node, &running);
+        self.slow_disk
+            .observe(fsync_ms, latencies.read_ms, millis(scheduling_delay));
         let (round_trips_ms, peers): (Vec<_>, Vec<_>) = (self.peers.iter())
             .filter_map(|(id, peer)| Some((*id, peer.latest.as_ref()?)))
             .map(|(id, peer)| ((id, peer.round_trip_ms), peer.sample))
@@ -148,13 +154,16 @@ impl HealthMonitor {
                 replicas,
                 round_trips_ms,
                 degraded,
+                slow_disk: self.slow_disk.verdict(),
+                ..NodeHealth::default()
             },
             sample,
             is_suspect: self.detector.is_suspect(),
             quorum_fsync_ms: quorum_fsync_ms(&sample, &peers),
         };
         log_change(before, degraded);
-        if running.iter().any(|group| !group.is_only_replica()) && !node.reserve.is_full() {
+        let is_replicated = running.iter().any(|group| !group.is_only_replica());
+        if (is_replicated || self.slow_disk.needs_probes()) && !node.reserve.is_full() {
             node.log
                 .probe_if_idle_for(self.disk_probe_interval(latencies.fsync_ms, &peers));
         }

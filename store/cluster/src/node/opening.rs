@@ -157,6 +157,7 @@ async fn start_groups(
         health: Mutex::default(),
         is_leaving: AtomicBool::new(false),
         is_witness: options.is_witness,
+        leader_backoff_until: tokio::time::Instant::now() + options.leader_backoff,
         peer_contact: PeerContactGate::new(!known_nodes.is_empty()),
         known_nodes,
         fence_cause: Mutex::default(),

@@ -24,6 +24,7 @@ fn view(count: u64, groups: &[&str]) -> PlacementInput {
         disk_full: false,
         degraded: None,
         fsync_ms: 0,
+        is_in_leader_backoff: false,
     };
     let groups = groups.iter().enumerate();
     PlacementInput {
@@ -702,4 +703,38 @@ fn last_replica_with_working_tables_leads_and_is_not_dispensable() {
     cluster.replicas_wanted = 1;
     node(&mut cluster, 1).state = NodePlacementState::Draining;
     assert_eq!(planned(&cluster), [""; 0]);
+}
+
+#[test]
+fn node_in_backoff_gains_no_leadership_by_balancing_or_failback() {
+    for zone in [None, Some("rack-3".to_owned())] {
+        let mut view = view(3, &["1* 2 3", "1* 2 3", "1 2* 3"]);
+        view.leader_preference.zone = zone;
+        assert!(planned(&view)[0].ends_with("lead 3"));
+        node(&mut view, 3).is_in_leader_backoff = true;
+        assert!(planned(&view).is_empty());
+        assert!(under_replicated_groups(&view).is_empty());
+    }
+}
+
+#[test]
+fn node_in_backoff_leads_only_while_no_other_voter_can() {
+    let mut view = view(3, &["1* 2 3"]);
+    node(&mut view, 1).is_in_leader_backoff = true;
+    assert_eq!(planned(&view), ["1: lead 2"]);
+    view.leader_preference.witnesses.insert(NodeId(3));
+    node(&mut view, 2).disk_full = true;
+    assert!(planned(&view).is_empty());
+    view.groups[0].leader = Some(NodeId(2));
+    assert_eq!(planned(&view), ["1: lead 1"]);
+    view.leader_preference.witnesses.clear();
+    assert_eq!(planned(&view), ["1: lead 3"]);
+}
+
+#[test]
+fn backoff_of_most_voters_moves_no_leader() {
+    let mut view = view(3, &["1* 2 3", "1 2* 3", "1 2 3*"]);
+    node(&mut view, 1).is_in_leader_backoff = true;
+    node(&mut view, 2).is_in_leader_backoff = true;
+    assert!(planned(&view).is_empty());
 }

@@ -193,6 +193,7 @@ impl Model {
             disk_full: node.full,
             degraded: None,
             fsync_ms: 0,
+            is_in_leader_backoff: false,
         });
         let groups = self.groups.iter().map(|(shard, group)| PlacementGroup {
             shard: *shard,

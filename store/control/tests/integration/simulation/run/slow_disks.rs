@@ -9,8 +9,11 @@ use crate::simulation::{disk::Speed, failure::Failure, sound};
 /// Time for which the new leaders are observed: more than an election takes.
 const OBSERVED_MS: u64 = 10_000;
 
+/// Time within which a slow disk is reported.
+const REPORTED_MAX_MS: u64 = 60_000;
+
 /// Slows down the logs of all nodes, so that an election takes seconds. The balancer must not start one, and one that
-/// replaces a failed leader must be given time to finish.
+/// replaces a failed leader must be given time to finish. The disks must be reported, without degrading a node.
 pub fn run_slow_disks(seed: u64) -> Result<(), Failure> {
     let mut run = Run::with_size(sound(seed), (3, 1), 1);
     run.world.set_step(10);
@@ -23,7 +26,19 @@ pub fn run_slow_disks(seed: u64) -> Result<(), Failure> {
     run.expect_term(LEADER_SETTLE_MS + 5000, 1)?;
     let founder = run.world.founder().unwrap();
     run.world.crash(founder, RECOVERED_MAX_MS);
-    run.expect_term(OBSERVED_MS, 2)
+    run.expect_term(OBSERVED_MS, 2)?;
+    let is_reported = |run: &mut Run| {
+        let mut nodes = run
+            .world
+            .ids()
+            .into_iter()
+            .filter_map(|id| run.world.node(id));
+        nodes.any(|node| node.health().slow_disk.is_some() && node.health().degraded.is_none())
+    };
+    match run.until(REPORTED_MAX_MS, is_reported) {
+        true => Ok(()),
+        false => Err(Failure::Liveness("no slow disk is reported".to_owned())),
+    }
 }
 
 /// Transfers leadership to a node whose log has just stalled. The third node must take over before Raft's election
