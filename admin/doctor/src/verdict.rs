@@ -69,7 +69,7 @@ fn running_verdict(status: &ServerStatus, problems: &[Finding]) -> (Severity, St
     let delays = |problem: &Finding| {
         matches!(
             problem.subsystem,
-            Some(Subsystem::Queue | Subsystem::Backend | Subsystem::Filter)
+            Some(Subsystem::Queue | Subsystem::Backend | Subsystem::Filter | Subsystem::Load)
         )
     };
     let flow = match severity {

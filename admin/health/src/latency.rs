@@ -6,7 +6,8 @@ use mailrook_cluster::{NodeHealth, SlowOperation};
 use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_types::{NodeId, NodeRole};
 
-/// Returns a finding if the node `name` is much slower than its peers, or its storage has stalled.
+/// Returns a finding if the node `name` is much slower than its peers, or its storage is slow or
+/// has stalled.
 pub fn latency_problem(name: &str, health: &NodeHealth) -> Option<Finding> {
     let (operation, found) = match (health.stalled(), health.degraded) {
         (Some((operation, ms)), _) => (
@@ -27,12 +28,18 @@ pub fn latency_problem(name: &str, health: &NodeHealth) -> Option<Finding> {
                 slow.cause, slow.latency_ms, slow.peers_ms
             ),
         ),
-        (None, None) => return None,
+        (None, None) => {
+            let (operation, ms) = health.slow_disk?;
+            (
+                operation,
+                format!("The disk of {name} is persistently slow: {operation} latency is {ms} ms."),
+            )
+        }
     };
     // A node is degraded only if it has faster peers, which then serve its shards.
-    let severity = match health.degraded {
-        Some(_) => Severity::Warning,
-        None => Severity::Broken,
+    let severity = match (health.stalled(), health.degraded) {
+        (Some(_), None) => Severity::Broken,
+        _ => Severity::Warning,
     };
     let (subsystem, check) = match operation {
         SlowOperation::Fsync | SlowOperation::Read => {
@@ -143,6 +150,21 @@ mod tests {
             "The storage of n1 has stalled: fsync latency is 45 s."
         );
         assert_eq!(problem.severity, Severity::Broken);
+    }
+
+    #[test]
+    fn slow_disk_is_a_warning_even_without_faster_peers() {
+        let health = NodeHealth {
+            slow_disk: Some((SlowOperation::Fsync, 400)),
+            ..NodeHealth::default()
+        };
+        let problem = latency_problem("n1", &health).unwrap();
+        assert_eq!(
+            problem.found,
+            "The disk of n1 is persistently slow: fsync latency is 400 ms."
+        );
+        assert_eq!(problem.severity, Severity::Warning);
+        assert_eq!(problem.subsystem, Some(Subsystem::Disk));
     }
 
     #[test]

@@ -66,7 +66,10 @@ pub async fn probe_shards(
         loop {
             tokio::time::sleep(PROBE_INTERVAL).await;
             let out_of_range = store.network.out_of_range_count(store.network.node_id());
-            let unreached = unreached_shard(out_of_range, &store.looking, &store.looking).await;
+            let is_busy =
+                |shard| (store.node.group(shard)).is_some_and(|group| group.load().is_applying);
+            let unreached =
+                unreached_shard(out_of_range, &store.looking, &store.looking, is_busy).await;
             *failure.write() = unreached;
         }
     };
@@ -77,19 +80,25 @@ pub async fn probe_shards(
 }
 
 /// Returns the error of the first shard that does not respond, if any running node is unreachable.
-/// The account directory is checked separately.
+/// The account directory is checked separately. A shard that `is_busy` applying its log is as slow on
+/// every other node, and does not count.
 async fn unreached_shard(
     out_of_range: Option<usize>,
     directory: &dyn AccountDirectory,
     client: &dyn ShardClient,
+    is_busy: impl Fn(ShardId) -> bool,
 ) -> Option<String> {
     if out_of_range.unwrap_or(0) == 0 {
         return None;
     }
     let shards = directory.read(meta_query::shards()).await.ok()?;
     let shards: Vec<ShardId> = shards.into_iter().map(|(shard, _)| shard).collect();
+    let is_busy = &is_busy;
     let probe = |shard: ShardId| async move {
         let answer = client.log_time(shard).await;
+        if is_busy(shard) {
+            return Ok(());
+        }
         (answer.map(drop))
             .map_err(|error| format!("{} does not respond: {error}", group_name(shard)))
     };
@@ -131,14 +140,33 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn busy_shard_does_not_fail_readiness() {
+        let (directory, slow) = (MemoryCluster::new(), AllExcept(ShardId(1)));
+        let is_busy = |shard| shard == ShardId(1);
+        assert_eq!(
+            unreached_shard(Some(1), &directory, &slow, is_busy).await,
+            None
+        );
+    }
+
+    #[tokio::test]
     async fn a_shard_is_named_only_while_a_node_is_out_of_range() {
         let directory = MemoryCluster::new();
         let (broken, working) = (AllExcept(ShardId(1)), AllExcept(ShardId::META));
-        let reason = unreached_shard(Some(1), &directory, &broken).await.unwrap();
+        let idle = |_| false;
+        let reason = unreached_shard(Some(1), &directory, &broken, idle)
+            .await
+            .unwrap();
         assert!(reason.starts_with(&group_name(ShardId(1))), "{reason}");
         assert!(reason.contains("no route"), "{reason}");
-        assert_eq!(unreached_shard(Some(1), &directory, &working).await, None);
-        assert_eq!(unreached_shard(Some(0), &directory, &broken).await, None);
-        assert_eq!(unreached_shard(None, &directory, &broken).await, None);
+        assert_eq!(
+            unreached_shard(Some(1), &directory, &working, idle).await,
+            None
+        );
+        assert_eq!(
+            unreached_shard(Some(0), &directory, &broken, idle).await,
+            None
+        );
+        assert_eq!(unreached_shard(None, &directory, &broken, idle).await, None);
     }
 }

@@ -64,6 +64,8 @@ pub enum Subsystem {
     Filter,
     /// LDAP servers, and the sync of accounts from them.
     Ldap,
+    /// Shards with more work than they can do.
+    Load,
     /// Errors that were logged.
     Log,
     /// Migrations from external back ends.
@@ -83,7 +85,7 @@ pub enum Subsystem {
 
 impl Subsystem {
     /// All subsystems.
-    pub const ALL: [Subsystem; 16] = [
+    pub const ALL: [Subsystem; 17] = [
         Subsystem::Acme,
         Subsystem::Backend,
         Subsystem::Backup,
@@ -93,6 +95,7 @@ impl Subsystem {
         Subsystem::Disk,
         Subsystem::Filter,
         Subsystem::Ldap,
+        Subsystem::Load,
         Subsystem::Log,
         Subsystem::Migration,
         Subsystem::Oauth,
@@ -114,6 +117,7 @@ impl Subsystem {
             Subsystem::Disk => "disk",
             Subsystem::Filter => "filter",
             Subsystem::Ldap => "ldap",
+            Subsystem::Load => "load",
             Subsystem::Log => "log",
             Subsystem::Migration => "migration",
             Subsystem::Oauth => "oauth",

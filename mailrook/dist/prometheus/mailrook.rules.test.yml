@@ -54,6 +54,21 @@ tests:
             exp_annotations:
               summary: "n1 is not ready to accept or serve mail; run `mailrook status` on it for the reason"
 
+  - name: one crash does not alert, a crash loop does although scrapes fail
+    interval: 1m
+    input_series:
+      - series: 'mailrook_consecutive_crashes{job="mailrook", instance="n1"}'
+        values: 1x5 2 stale 5 stale 9
+    alert_rule_test:
+      - alertname: MailrookCrashLooping
+        eval_time: 5m
+      - alertname: MailrookCrashLooping
+        eval_time: 9m
+        exp_alerts:
+          - exp_labels: { job: mailrook, instance: n1, severity: warning }
+            exp_annotations:
+              summary: "n1 keeps crashing; check its memory limit and its log"
+
   - name: a node is degraded
     interval: 1m
     input_series:

@@ -11,6 +11,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not respond to scrapes"
 
+      # The range bridges the scrapes that fail while the node is down.
+      - alert: MailrookCrashLooping
+        expr: last_over_time(mailrook_consecutive_crashes[10m]) >= 2
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} keeps crashing; check its memory limit and its log"
+
       - alert: MailrookNotReady
         expr: mailrook_ready == 0
         for: 2m

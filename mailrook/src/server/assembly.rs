@@ -82,6 +82,7 @@ pub(super) async fn running_server(
         filter,
         backend_transport: outgoing.map(OutgoingMail::backends),
         sieve_delivery: outgoing.map(OutgoingMail::sieve),
+        crashes: bootstrap.crash_record.crashes(),
         stopping: AtomicBool::new(false),
         sheds_clients: AtomicBool::new(false),
         client_drain: Arc::new(RwLock::new(client_drain)),

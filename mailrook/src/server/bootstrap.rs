@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use mailrook_admin_server::{AdminEntryPoint, AdminListener, StartupHost, admin_router};
 use mailrook_config::Config;
+use mailrook_health::CrashRecord;
 use mailrook_net::{ShutdownSignal, TlsAcceptor};
 use mailrook_privileges::{self as privileges, UnixIdentity};
 use mailrook_sendmail::make_spool;
@@ -28,6 +29,7 @@ use crate::tls;
 pub(super) struct Bootstrap {
     pub tls: Option<TlsAcceptor>,
     pub ldap: Option<Ldap>,
+    pub crash_record: CrashRecord,
     /// Ports that are bound, but not served yet.
     pub mail_ports: Vec<MailPort>,
     pub listeners: Arc<EarlyListeners>,
@@ -67,9 +69,14 @@ impl Bootstrap {
         jobs.spawn_once("admin", serving);
         let health = Arc::clone(&probe_target) as Arc<dyn HealthSource>;
         accept::serve_http(config, &health, ports.http, jobs);
+        // Before the store opens, because replaying its log may be what kills the process.
+        let crash_record = CrashRecord::open(&config.data_dir);
+        // Not a job, which a shutdown would wait for. It has no effect once the record is closed.
+        tokio::spawn(crash_record.forget_when_stable());
         Ok(Bootstrap {
             tls,
             ldap,
+            crash_record,
             mail_ports: ports.mail,
             listeners,
             stop_requested,

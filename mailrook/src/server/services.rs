@@ -45,8 +45,15 @@ impl Services {
     pub async fn open(options: &StartOptions, bootstrap: &Bootstrap) -> Result<Services, String> {
         let config = &options.config;
         let dns = resolver(config)?;
-        let store =
-            StoreServices::open(config, options.plant, options.levels, &bootstrap.status).await?;
+        let backoff = bootstrap.crash_record.crashes().leader_backoff();
+        let store = StoreServices::open(
+            config,
+            options.plant,
+            options.levels,
+            backoff,
+            &bootstrap.status,
+        )
+        .await?;
         let client = store.client.clone();
         let backends = Arc::<ExternalBackends>::default();
         let logins = logins::open(config, &client, &backends, bootstrap.ldap.as_ref()).await?;

@@ -6,6 +6,9 @@ use std::{
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::Command,
+    sync::mpsc::{TryRecvError, channel},
+    thread,
+    time::{Duration, Instant},
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
@@ -35,6 +38,9 @@ port = 1
 
 /// A node with any variable keeps its user, so its files have one owner with and without `faketime`.
 const KEEP_USER: (&str, &str) = ("TZ", "UTC");
+
+/// Time in which the balancer acts: ten seconds for a new leader to settle, and a few passes.
+const BALANCED_WITHIN: Duration = Duration::from_secs(13);
 
 struct Failure {
     subsystem: &'static str,
@@ -88,8 +94,10 @@ impl Cluster {
 
     fn restart_with(&mut self, edit: impl FnOnce(String) -> String) {
         let config = edit(self.healthy_config.clone());
+        self.patient().kill();
+        // The kill only saves time, and must not add a crash loop to the failure under test.
+        fs::remove_file(self.path("n3/crashes")).unwrap();
         let node = self.patient();
-        node.kill();
         fs::write(node.config(), config).unwrap();
         node.serve();
     }
@@ -114,6 +122,30 @@ impl Cluster {
             let reply = smtp.ask(&command);
             assert!(reply.starts_with(code), "{command}: {reply}");
         }
+    }
+
+    fn imap(&self) -> Session {
+        let (mut imap, _) = Session::open(self.observer().port("imap"));
+        for command in [&format!("LOGIN {USER} \"{PASSWORD}\""), "SELECT INBOX"] {
+            let reply = imap.tagged("a", command);
+            assert!(reply.contains("a OK"), "{reply}");
+        }
+        imap
+    }
+
+    /// Waits until the groups have the wanted leaders; returns them with their terms.
+    fn until_leaders(&self, is_wanted: fn(&[&str]) -> bool) -> String {
+        let mut found = String::new();
+        until("the expected leaders", || {
+            let status = self.observer().json(&["status", "--json"])?;
+            let groups = status["cluster"]["groups"].as_array().ok_or("no groups")?;
+            let leaders = groups.iter().map(|group| group["leader"].as_str());
+            let leaders = leaders.collect::<Option<Vec<_>>>().ok_or("no leader")?;
+            let terms: Vec<_> = groups.iter().map(|group| &group["term"]).collect();
+            found = format!("{leaders:?} {terms:?}");
+            is_wanted(&leaders).then_some(()).ok_or(found.clone())
+        });
+        found
     }
 
     fn expect_healthy(&self) {
@@ -323,6 +355,100 @@ fn backup_failures_show_in_every_health_report() {
     ]);
 }
 
+#[test]
+#[ignore = "needs --system"]
+fn crash_loop_shows_in_every_health_report_and_keeps_leaders_away() {
+    Cluster::start(|_| String::new()).break_each(&[Failure {
+        subsystem: "server",
+        says: "n3 has crashed or was killed 4 times in a row",
+        cause: |cluster| {
+            for crashes in 1..=4 {
+                let node = cluster.patient();
+                node.kill();
+                node.serve();
+                node.until_started();
+                if crashes == 1 {
+                    cluster.expect_healthy();
+                }
+            }
+            let metrics = http(cluster.patient().port("http"), "/metrics").1;
+            cluster.expect_alert(&metrics, "alertname=\"MailrookCrashLooping\"");
+            // Without the backoff, the balancer would give each node one group.
+            let mut last_led = Instant::now();
+            until("n3 leads no group", || {
+                let leaders = cluster.until_leaders(|_| true);
+                if leaders.contains("n3") {
+                    last_led = Instant::now();
+                }
+                (last_led.elapsed() > BALANCED_WITHIN)
+                    .then_some(())
+                    .ok_or(leaders)
+            });
+        },
+        repair: |cluster| {
+            cluster.patient().stop();
+            cluster.patient().serve();
+            cluster.until_leaders(|leaders| leaders.contains(&"n3"));
+        },
+    }]);
+}
+
+#[test]
+#[ignore = "needs --system"]
+fn overload_names_the_account_and_degrades_no_node() {
+    let cluster = Cluster::start(|_| String::new());
+    let mut imap = cluster.imap();
+    let setup = [
+        "CREATE Copies",
+        "APPEND INBOX {15+}\r\nSubject: x\r\n\r\nx",
+        "NOOP",
+    ];
+    for command in setup
+        .into_iter()
+        .chain(["COPY 1:* INBOX", "NOOP"].repeat(13))
+    {
+        let reply = imap.tagged("a", command);
+        assert!(reply.contains("a OK"), "{command}: {reply}");
+    }
+    drop(imap);
+    let sessions = [(); 10].map(|()| cluster.imap());
+    let is_balanced =
+        |leaders: &[&str]| ["n1", "n2", "n3"].iter().all(|name| leaders.contains(name));
+    let leaders = cluster.until_leaders(is_balanced);
+    thread::scope(|scope| {
+        // Dropping the senders stops the load, also if an assertion fails.
+        let _senders = sessions.map(|mut imap| {
+            let (sender, stop) = channel::<()>();
+            scope.spawn(move || {
+                while stop.try_recv() == Err(TryRecvError::Empty) {
+                    imap.tagged("a", "COPY 1:* Copies");
+                }
+            });
+            sender
+        });
+        for node in &cluster.machines.nodes {
+            until("the overload at each node", || {
+                let printed = node.run(&["status"]).1;
+                for blame in ["degraded", "stalled", "0 of 3"] {
+                    assert!(!printed.contains(blame), "{printed}");
+                }
+                assert_eq!(node.readiness().unwrap().0, 200);
+                printed
+                    .contains("Overload of shard")
+                    .then_some(())
+                    .ok_or(printed)
+            });
+        }
+        cluster.expect_problem(&Failure {
+            subsystem: "load",
+            says: "a@example.test (COPY,",
+            cause: |_| {},
+            repair: |_| {},
+        });
+    });
+    assert_eq!(cluster.until_leaders(|_| true), leaders);
+}
+
 /// A logged error would be reported for a day after space was freed.
 #[test]
 fn full_disk_is_not_also_reported_as_a_logged_error() {
@@ -520,7 +646,7 @@ fn ldap_outage_and_failed_sync_show_in_every_health_report() {
     let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = server.local_addr().unwrap();
     // It hangs up on every client.
-    std::thread::spawn(move || server.incoming().for_each(drop));
+    thread::spawn(move || server.incoming().for_each(drop));
     let cluster = Cluster::start(|folder| {
         let file = folder.join("ldap-password");
         fs::write(&file, PASSWORD).unwrap();

@@ -190,6 +190,10 @@ impl Member {
         if let Some(pid) = self.pid() {
             return Ok(pid);
         }
+        // Tests and benchmarks reuse a cluster, so earlier kills must not decide which node leads.
+        // The disk may be mounted only in the node's namespace.
+        let crashes = self.config.with_file_name("disk/data/crashes");
+        self.space.command("rm").arg("-f").arg(crashes).output()?;
         let log = OpenOptions::new()
             .create(true)
             .append(true)
