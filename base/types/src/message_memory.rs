@@ -1,31 +1,42 @@
 //! Memory used by incoming messages. The servers reserve memory by these numbers, and configuration
 //! validation uses them to check that the limits are consistent.
 
-/// Granularity of SMTP memory accounting, in bytes: one page, which is about the size of most
-/// messages.
-pub const SMTP_MEMORY_UNIT: u64 = 4096;
+/// Most memory that an SMTP message reserves beyond its size while it arrives, in bytes.
+const SMTP_SLACK_MAX: u64 = (1 << 20) + 4096;
 
-/// Maximum growth step of an SMTP message buffer, in bytes. The buffer doubles up to this step,
-/// which bounds the unused space.
-pub const SMTP_BUFFER_GROWTH_MAX: usize = 1 << 20;
+/// Most bytes of a message that are on their way to a shard: sixteen chunks, and their frames.
+pub const STORE_UPLOAD_BYTES_MAX: u64 = 8 << 20;
 
 /// Limit on the total size of a MULTIAPPEND (RFC 3502), as a multiple of the limit per message.
 pub const APPEND_TOTAL_FACTOR: u64 = 2;
 
-/// Maximum memory lost to rounding in one APPEND, in bytes: each of up to a thousand messages is
-/// rounded up to a KiB.
-const APPEND_ROUNDING_MAX: u64 = 1 << 20;
+/// Allowance for the metadata of one APPEND, in bytes: a KiB for each of a thousand messages.
+const APPEND_SLACK_MAX: u64 = 1 << 20;
 
-/// Returns the minimum SMTP memory limit that fits a message of `size_max` bytes. With less, the
-/// largest messages would be deferred with 452 forever.
-pub const fn smtp_memory_min(size_max: u64) -> u64 {
-    size_max.saturating_add(SMTP_BUFFER_GROWTH_MAX as u64 + SMTP_MEMORY_UNIT)
+/// Returns the memory for storing a message of `size` bytes. Two forms of it exist at a time: as
+/// received and as edited, and then as edited and as compressed chunks.
+pub const fn message_peak(size: u64) -> u64 {
+    let in_transit = match size < STORE_UPLOAD_BYTES_MAX {
+        true => size,
+        false => STORE_UPLOAD_BYTES_MAX,
+    };
+    size.saturating_mul(2).saturating_add(in_transit)
 }
 
-/// Returns the minimum APPEND memory limit for messages of up to `append_limit` bytes. With less,
-/// the largest APPEND would be deferred forever.
+/// Returns the smallest memory pool for messages of `size_max` bytes. Large messages get three
+/// quarters of a pool; the margin lets others arrive while the largest is stored.
+pub const fn pool_memory_min(size_max: u64) -> u64 {
+    message_peak(size_max).saturating_mul(5) / 3
+}
+
+/// Returns the minimum SMTP memory limit that fits a message of `size_max` bytes.
+pub const fn smtp_memory_min(size_max: u64) -> u64 {
+    size_max.saturating_add(SMTP_SLACK_MAX)
+}
+
+/// Returns the minimum APPEND memory limit for messages of up to `append_limit` bytes.
 pub const fn append_memory_min(append_limit: u64) -> u64 {
     append_limit
         .saturating_mul(APPEND_TOTAL_FACTOR)
-        .saturating_add(APPEND_ROUNDING_MAX)
+        .saturating_add(APPEND_SLACK_MAX)
 }

@@ -16,22 +16,17 @@ use mailrook_metrics::CacheStats;
 use mailrook_net::{BlockingPool, ClientConnection, SessionRegistration, TlsAcceptor};
 use mailrook_sasl::ChannelBindings;
 use mailrook_store_api::{
-    AccountDirectory, Mailstore, SharedTables, message_scan::SearchMemory, meta::CredentialScope,
+    AccountDirectory, Mailstore, SharedTables, budget::MemoryUse, meta::CredentialScope,
     namespaces::NamespaceCache, shard::limits::MAILDROP_RENEWAL_INTERVAL,
 };
 use mailrook_types::AccountId;
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
 
 use crate::{
     BackendProxy, ForwardingServices,
     bad_responses::BadResponses,
     body_cache::BodyCache,
-    command::{
-        search::{ReceivedDateCache, SEARCH_MEMORY_KIB},
-        sort::SortCache,
-        thread::ThreadCache,
-    },
+    command::{search::ReceivedDateCache, sort::SortCache, thread::ThreadCache},
     pop3::MaildropCache,
     sequence_map_cache::SequenceMapCache,
 };
@@ -119,11 +114,6 @@ pub struct MailAccessContext {
     /// Table `[imap]` as of the last reload.
     pub(crate) reloaded: Mutex<ImapConfig>,
     pub(crate) bad_responses: BadResponses,
-    /// Remaining memory budget for incoming messages in KiB, out of
-    /// [`ImapConfig::memory_max`].
-    pub(crate) append_memory: Arc<Semaphore>,
-    /// Remaining memory budget in KiB for messages read by searches.
-    pub(crate) search_memory: SearchMemory,
     pub(crate) body_cache: BodyCache,
     pub(crate) sequence_maps: SequenceMapCache,
     pub(crate) received_dates: ReceivedDateCache,
@@ -149,7 +139,8 @@ impl MailAccessContext {
         working: BlockingPool,
         settings: MailAccessSettings,
     ) -> Arc<MailAccessContext> {
-        let append_memory = Arc::new(Semaphore::new(settings.imap.memory_max.as_usize() >> 10));
+        let pool = store.memory_pool();
+        pool.set_cap(MemoryUse::Imap, settings.imap.memory_max.0);
         let body_cache = BodyCache::new(settings.imap.body_cache.as_usize());
         Arc::new(MailAccessContext {
             store,
@@ -159,8 +150,6 @@ impl MailAccessContext {
             reloaded: Mutex::new(settings.imap.clone()),
             bad_responses: BadResponses::new(),
             settings,
-            append_memory,
-            search_memory: SearchMemory::new(SEARCH_MEMORY_KIB),
             body_cache,
             sequence_maps: SequenceMapCache::default(),
             received_dates: ReceivedDateCache::default(),

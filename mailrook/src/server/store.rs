@@ -25,7 +25,7 @@ use mailrook_control::{
 use mailrook_health::ObservedDirectory;
 use mailrook_privileges::make_data_dir;
 use mailrook_store_api::{
-    AccountDirectory as _, DirectoryCalls as _, Mailstore, StoreError,
+    AccountDirectory as _, DirectoryCalls as _, StoreError,
     meta::{FeatureLevels, MetaQuery, StorelessNodeRoles, meta_command, meta_query},
 };
 use mailrook_store_client::{
@@ -177,7 +177,7 @@ impl StoreServices {
             },
         };
         let client = StoreClient::new(reach.clone(), random()?, StoreClientOptions::default());
-        client.memory_pool().set_total(config.message_memory().0);
+        mailrook_store_api::Mailstore::memory_pool(&client).set_total(config.message_memory().0);
         let deadline = LOOK_MAX;
         let looking = client.sibling(reach, random()?, StoreClientOptions { deadline });
         let member = member(config, levels);

@@ -18,6 +18,7 @@ use mailrook_sieve_delivery::{IncomingRecipient, SieveDelivery};
 use mailrook_store_api::{
     AccountDirectory, DeliveryRequest, MailQueue, MailboxRecipient, Mailstore, PreparedMessage,
     StoreError, TransmissionBegin,
+    budget::{MemoryOwner, MemoryUse, Reservation},
     meta::{LocalRecipient, RecipientResolution},
     shard::{
         ClaimedDeliveryJob, DeduplicationKey, DeliveryAckConfirmation, DeliveryOutcome,
@@ -25,8 +26,10 @@ use mailrook_store_api::{
     },
 };
 use mailrook_trace::note_for;
-use mailrook_types::{AccountId, Address, Domain, Flags, MailboxName, ReversePath, SpecialUse};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use mailrook_types::{
+    AccountId, Address, Domain, Flags, MailboxName, ReversePath, SpecialUse,
+    message_memory::message_peak,
+};
 
 use self::{
     resolution::{AddressTargets, SUBADDRESS_SEPARATOR},
@@ -45,10 +48,6 @@ use crate::{
     queued_provenance::{incoming_mail, provenance},
 };
 
-/// Memory budget for messages being prepared, in KiB: one message of maximum size, or hundreds of
-/// typical size.
-const PREPARED_KIB_MAX: u32 = 64 << 10;
-
 /// Transport that delivers to local mailboxes.
 #[derive(Clone)]
 pub struct LocalTransport {
@@ -56,7 +55,6 @@ pub struct LocalTransport {
     /// Authoritative directory, which is never stale. Queried before any mail is bounced.
     leader_directory: Arc<dyn AccountDirectory>,
     mailstore: Arc<dyn Mailstore>,
-    memory: Arc<Semaphore>,
     forwarder: Option<Forwarder>,
     system_mail_to: Option<Address>,
     sieve: Option<Arc<SieveDelivery>>,
@@ -76,7 +74,6 @@ impl LocalTransport {
             leader_directory: Arc::clone(&directory),
             directory,
             mailstore,
-            memory: Arc::new(Semaphore::new(PREPARED_KIB_MAX as usize)),
             forwarder: None,
             system_mail_to: None,
             sieve: None,
@@ -395,11 +392,13 @@ impl LocalTransport {
     async fn read(
         &self,
         attempt: &DeliveryAttempt,
-    ) -> Result<(Arc<PreparedMessage>, SemaphorePermit<'_>), DeliveryResult> {
-        let kib = attempt.job.size.div_ceil(1024).clamp(1, PREPARED_KIB_MAX);
-        let permit = self.memory.acquire_many(kib).await;
-        // The semaphore is never closed.
-        let permit = permit.map_err(|_closed| DeliveryResult::NotAttempted)?;
+    ) -> Result<(Arc<PreparedMessage>, Reservation), DeliveryResult> {
+        let sender = attempt.job.envelope.account;
+        let owner = sender.map_or(MemoryOwner::Server, |id| MemoryOwner::Account(id.0));
+        let peak = message_peak(attempt.job.size.into());
+        let pool = self.mailstore.memory_pool();
+        let memory = pool.reserve(MemoryUse::Queue, owner, peak).await;
+        let memory = memory.map_err(|error| store_error_result(&error.into()))?;
         let whole = attempt
             .body
             .read_message(usize::MAX)
@@ -410,7 +409,7 @@ impl LocalTransport {
             })?;
         let prepared = tokio::task::spawn_blocking(move || PreparedMessage::new(&whole)).await;
         match prepared {
-            Ok(Ok(message)) => Ok((Arc::new(message), permit)),
+            Ok(Ok(message)) => Ok((Arc::new(message), memory)),
             Ok(Err(error)) => Err(store_error_result(&error)),
             Err(_panic) => Err(deferred_result(
                 "4.3.0",

@@ -165,7 +165,7 @@ async fn try_deliver(
     let DeliveryContext { shared, trace, .. } = context;
     let named = transaction.recipients.len();
     policy::srs_probe::check_message(&transaction.recipients)?;
-    let (octets, memory) = take_body(shared, transaction.body.take())?;
+    let (octets, memory) = take_body(shared, transaction.body.take()).await?;
     let entry = JournalEntry::capture(&transaction, &octets)?;
     let has_journals = entry.is_some();
     let mut discards = Discards::default();

@@ -271,7 +271,8 @@ impl SessionDriver {
                         .as_mut()
                         .and_then(|transaction| transaction.body.as_mut())
                     {
-                        body.push(text).await;
+                        let waited = body.push(text).await;
+                        self.deadlines.extend(waited);
                     }
                     self.input.consume(taken);
                     continue;

@@ -30,7 +30,6 @@ mod input_buffer;
 mod journal;
 mod junk_mailbox;
 mod mail_log;
-mod memory_budget;
 mod message_buffer;
 mod message_preparation;
 mod message_trace;

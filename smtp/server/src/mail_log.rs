@@ -38,12 +38,15 @@ pub(crate) struct MessageLogEntry {
 
 impl MessageLogEntry {
     fn new(transaction: &MailTransaction, size: u64, is_traced: bool) -> MessageLogEntry {
-        let octets = transaction
+        let find_id = |octets: &[u8]| {
+            let id = mailrook_mime::parse_header_fields(octets)
+                .find(|field| field.has_name("Message-ID"))?;
+            Some(printable(String::from_utf8_lossy(id.value.trim_ascii())))
+        };
+        let id = transaction
             .body
             .as_ref()
-            .map_or(&[][..], |body| body.octets());
-        let id =
-            mailrook_mime::parse_header_fields(octets).find(|field| field.has_name("Message-ID"));
+            .and_then(|body| body.inspect(find_id));
         let recipients = &transaction.recipients;
         let named = recipients.iter().take(LOGGED_RECIPIENTS_MAX);
         MessageLogEntry {
@@ -54,9 +57,7 @@ impl MessageLogEntry {
             rcpts: recipients.len(),
             traced: is_traced.then(|| Box::new(TracedMessage::new(transaction, size))),
             size,
-            message_id: id.map_or_else(String::new, |id| {
-                printable(String::from_utf8_lossy(id.value.trim_ascii()))
-            }),
+            message_id: id.flatten().unwrap_or_default(),
         }
     }
 }

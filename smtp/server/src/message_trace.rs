@@ -46,18 +46,23 @@ impl TracedMessage {
             subject: None,
             size: (size > 0).then_some(size),
         };
-        let body = transaction.body.as_ref();
-        for field in parse_header_fields(body.map_or(&[][..], |body| body.octets())) {
-            let value = field.value[..field.value.len().min(FIELD_BYTES_MAX)].trim_ascii();
-            if message.author.is_none() && field.has_name("From") {
-                message.author = Some(first_address(value).unwrap_or_default());
-            } else if message.subject.is_none() && field.has_name("Subject") {
-                message.subject = Some(decode_header(value));
-            } else if message.message_id.is_none() && field.has_name("Message-ID") {
-                message.message_id = Some(bare_message_id(&String::from_utf8_lossy(value)));
-            }
+        if let Some(body) = &transaction.body {
+            body.inspect(|octets| message.read_header(octets));
         }
         message
+    }
+
+    fn read_header(&mut self, octets: &[u8]) {
+        for field in parse_header_fields(octets) {
+            let value = field.value[..field.value.len().min(FIELD_BYTES_MAX)].trim_ascii();
+            if self.author.is_none() && field.has_name("From") {
+                self.author = Some(first_address(value).unwrap_or_default());
+            } else if self.subject.is_none() && field.has_name("Subject") {
+                self.subject = Some(decode_header(value));
+            } else if self.message_id.is_none() && field.has_name("Message-ID") {
+                self.message_id = Some(bare_message_id(&String::from_utf8_lossy(value)));
+            }
+        }
     }
 
     /// Records the message with one reply for each recipient.

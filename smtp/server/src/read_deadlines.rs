@@ -1,5 +1,7 @@
 //! Read deadlines for the client's commands and message data (RFC 5321 §4.5.3.2).
 
+use std::time::Duration;
+
 use tokio::time::Instant;
 
 use crate::settings::SmtpSessionTimeouts;
@@ -33,6 +35,12 @@ impl ReadDeadlines {
         self.message = Some(Instant::now() + self.timeouts.message);
     }
 
+    /// Extends the deadlines by a delay that the server caused.
+    pub(crate) fn extend(&mut self, delay: Duration) {
+        self.command += delay;
+        self.message = self.message.map(|end| end + delay);
+    }
+
     /// Removes the deadline of the last message.
     pub(crate) fn end_message(&mut self) {
         self.message = None;
@@ -59,8 +67,6 @@ impl ReadDeadlines {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use tokio::time::advance;
 
     use super::*;

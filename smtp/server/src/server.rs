@@ -13,7 +13,9 @@ use mailrook_net::{
 use mailrook_pacing::LogLimiter;
 use mailrook_sieve_delivery::SieveDelivery;
 use mailrook_smtp_proto::{BareNewlinePolicy, ForwardPath, SmtpServiceKind, SmtpSessionConfig};
-use mailrook_store_api::{self as store_api, AccountDirectory, Mailstore, meta::LoginAccount};
+use mailrook_store_api::{
+    self as store_api, AccountDirectory, Mailstore, budget::MemoryUse, meta::LoginAccount,
+};
 use mailrook_types::{ReversePath, StoreClientId};
 
 use crate::{
@@ -24,7 +26,6 @@ use crate::{
     direct_submission::DirectDelivery,
     driver::SessionDriver,
     journal::{JournalCache, JournalIndex},
-    memory_budget::MemoryBudget,
     outgoing::OutgoingQueue,
     policy::{
         rate::RateLimiter,
@@ -84,7 +85,6 @@ pub(crate) struct SmtpServerState {
     pub(crate) settings: SmtpServerSettings,
     pub(crate) dependencies: SmtpServerDependencies,
     pub(crate) metrics: Arc<SmtpServerMetrics>,
-    pub(crate) memory: Arc<MemoryBudget>,
     pub(crate) rate: Arc<RateLimiter>,
     pub(crate) rules: Arc<AccessRules>,
     pub(crate) outgoing: Option<Arc<OutgoingQueue>>,
@@ -116,7 +116,8 @@ impl SmtpServerState {
 impl SmtpServer {
     /// Creates a server.
     pub fn new(settings: SmtpServerSettings, services: SmtpServerDependencies) -> SmtpServer {
-        let memory = Arc::new(MemoryBudget::new(settings.smtp.memory_max.0));
+        let pool = services.mailstore.memory_pool();
+        pool.set_cap(MemoryUse::Smtp, settings.smtp.memory_max.0);
         let rate = Arc::new(RateLimiter::new(&settings.smtp));
         let directory = &services.directory;
         let gate = services.outgoing.clone();
@@ -127,7 +128,6 @@ impl SmtpServer {
             settings,
             dependencies: services,
             metrics: Arc::default(),
-            memory,
             rate,
             outgoing: gate,
             closing_sessions: Arc::default(),
@@ -137,14 +137,13 @@ impl SmtpServer {
     }
 
     /// Returns a server that uses other settings for new sessions; existing sessions keep theirs.
-    /// Both servers share the per-process counters, memory budget and rate limiter, so
+    /// Both servers share the per-process counters, memory pool and rate limiter, so
     /// `smtp.memory_max` and the rate limits for clients keep their original values.
     pub fn with_settings(&self, settings: SmtpServerSettings) -> SmtpServer {
         let SmtpServerState {
             settings: _,
             dependencies: services,
             metrics,
-            memory,
             rate,
             outgoing,
             rules,
@@ -156,7 +155,6 @@ impl SmtpServer {
             settings,
             dependencies: services.clone(),
             metrics: Arc::clone(metrics),
-            memory: Arc::clone(memory),
             rate: Arc::clone(rate),
             rules: Arc::clone(rules),
             outgoing: outgoing.clone(),

@@ -14,10 +14,7 @@ pub struct SmtpServerSettings {
     pub hostname: Domain,
     /// This machine's names in the operating system, which local programs use in addresses.
     pub system_names: Vec<Domain>,
-    /// Table `[smtp]`. A session that needs memory beyond `memory_max` waits, and after
-    /// [`SmtpSessionTimeouts::memory`] its message is deferred with 452. One user, or one
-    /// unauthenticated network, may hold at most an eighth of the total, or one message of maximum
-    /// size.
+    /// Table `[smtp]`.
     pub smtp: SmtpConfig,
     /// Table `[submission]`.
     pub submission: SubmissionConfig,
@@ -42,7 +39,7 @@ pub struct SmtpSessionTimeouts {
     pub message: Duration,
     /// Timeout for writing a reply to the client.
     pub reply: Duration,
-    /// Timeout for reserving memory within [`SmtpConfig::memory_max`].
+    /// Time without progress in the memory pool after which a waiting message is deferred.
     pub memory: Duration,
     /// Timeout for the filter to evaluate a connection or a command.
     pub filter_step: Duration,

@@ -12,6 +12,7 @@ mod hostile;
 mod journal;
 mod listeners;
 mod mail_filter;
+mod memory;
 mod outgoing;
 mod outgoing_content;
 mod quarantine;

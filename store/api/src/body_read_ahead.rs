@@ -11,6 +11,7 @@ use std::{collections::VecDeque, ops::Range, task::Poll};
 
 use bytes::Bytes;
 use futures::future::{join_all, try_join};
+use mailrook_budget::{MemoryOwner, MemoryPool, MemoryUse, Reservation};
 use mailrook_shard::BodyChunk;
 use mailrook_types::{AccountId, BlobHash};
 use parking_lot::Mutex;
@@ -24,12 +25,11 @@ const CHUNK_LEN: u32 = BodyChunk::RAW_LEN as u32;
 /// Maximum total size of the chunks in a window: allows 80 MB/s at a round-trip time of 50 ms.
 const WINDOW_KIB_MAX: u32 = 4 << 10;
 
+/// Size of a window while memory is short: one chunk, or dozens of small messages.
+const WINDOW_KIB_MIN: u32 = CHUNK_LEN >> 10;
+
 /// Maximum number of reads in a read-ahead window. Each read is a request to another node.
 const WINDOW_READS_MAX: usize = 128;
-
-/// Free memory for the read-ahead windows of this process, in KiB. Slow clients hold their share
-/// for a long time, so a reader never waits for memory: it uses a smaller window instead.
-static FREE_KIB: Semaphore = Semaphore::const_new(256 << 10);
 
 /// Remaining budget of in-flight read-ahead requests in this process: half of the request limit of
 /// a connection between nodes, which leaves room for deliveries.
@@ -78,7 +78,7 @@ struct PlannedReads {
 #[derive(Default)]
 struct Window {
     pieces: Vec<Piece>,
-    _memory: Option<SemaphorePermit<'static>>,
+    _memory: Option<Reservation>,
 }
 
 #[derive(Clone)]
@@ -148,7 +148,8 @@ impl BodyReadAhead {
         }
         let slots = take_read_slots();
         let reads_max = slots.as_ref().map_or(0, SemaphorePermit::num_permits);
-        let wanted = self.state.lock().begin_window(range.end, reads_max);
+        let wanted =
+            (self.state.lock()).begin_window(store.memory_pool(), account, range.end, reads_max);
         let _slots = slots.and_then(|mut slots| slots.split(wanted.len()));
         let ahead = join_all(wanted.into_iter().map(|(hash, range)| async move {
             let start = range.start;
@@ -230,12 +231,21 @@ impl ReadAheadState {
 
     /// Drops the current window, and reserves memory for the reads that follow byte `after` of the
     /// first planned range.
-    fn begin_window(&mut self, after: u32, reads_max: usize) -> Vec<(BlobHash, Range<u32>)> {
+    fn begin_window(
+        &mut self,
+        pool: &MemoryPool,
+        account: AccountId,
+        after: u32,
+        reads_max: usize,
+    ) -> Vec<(BlobHash, Range<u32>)> {
         self.window = Window::default();
-        let free_kib = u32::try_from(FREE_KIB.available_permits()).unwrap_or(u32::MAX);
         let start = self.plan.position(after);
-        let next = (self.plan).next_reads(start, reads_max, WINDOW_KIB_MAX.min(free_kib));
-        let Ok(memory) = FREE_KIB.try_acquire_many(next.kib) else {
+        let try_size = |kib_max: u32| {
+            let next = self.plan.next_reads(start, reads_max, kib_max);
+            Some((next.try_reserve(pool, account)?, next))
+        };
+        let reserved = try_size(WINDOW_KIB_MAX).or_else(|| try_size(WINDOW_KIB_MIN));
+        let Some((memory, next)) = reserved else {
             return Vec::new();
         };
         self.window = Window {
@@ -288,6 +298,14 @@ impl Plan {
     }
 }
 
+impl PlannedReads {
+    /// Reserves memory for the reads. Slow clients hold it for a long time, so nobody waits for it.
+    fn try_reserve(&self, pool: &MemoryPool, account: AccountId) -> Option<Reservation> {
+        let (owner, bytes) = (MemoryOwner::Account(account.0), u64::from(self.kib) << 10);
+        pool.try_reserve_optional(MemoryUse::ReadAhead, owner, bytes)
+    }
+}
+
 impl Window {
     /// Returns the bytes of a range, if the window contains all of them.
     fn find(&self, hash: BlobHash, range: &Range<u32>) -> Option<Bytes> {
@@ -326,7 +344,12 @@ mod tests {
             let reader = BodyReadAhead::default();
             (0..count).for_each(|number| reader.plan(hash(number), body_size, range.clone()));
             let mut state = reader.state.lock();
-            state.begin_window(first_piece(range).end, WINDOW_READS_MAX)
+            state.begin_window(
+                &MemoryPool::default(),
+                AccountId(1),
+                first_piece(range).end,
+                WINDOW_READS_MAX,
+            )
         };
         assert_eq!(window(1000, 3000, 0..3000).len(), WINDOW_READS_MAX);
         // The header of a large message costs its first chunk.
@@ -337,12 +360,26 @@ mod tests {
     }
 
     #[test]
+    fn window_shrinks_with_the_memory_pool() {
+        for (total, reads) in [(160 << 20, 16), (16 << 20, 1), (1 << 20, 0)] {
+            let (pool, reader) = (MemoryPool::new(total), BodyReadAhead::default());
+            reader.plan(hash(0), 50 << 20, 0..50 << 20);
+            let window = (reader.state.lock()).begin_window(&pool, AccountId(1), 0, 100);
+            assert_eq!(window.len() as u64, reads);
+            assert_eq!(pool.usage().used, reads * u64::from(CHUNK_LEN));
+        }
+    }
+
+    #[test]
     fn skipped_ranges_leave_the_plan_and_unplanned_reads_keep_it() {
         let reader = BodyReadAhead::default();
         (0..4).for_each(|number| reader.plan(hash(number), 10, 0..10));
         let mut state = reader.state.lock();
         assert!(state.seek(hash(2), 0));
         assert!(!state.seek(hash(0), 0) && !state.seek(hash(3), 10));
-        assert_eq!(state.begin_window(10, 9), [(hash(3), 0..10)]);
+        assert_eq!(
+            state.begin_window(&MemoryPool::default(), AccountId(1), 10, 9),
+            [(hash(3), 0..10)]
+        );
     }
 }

@@ -19,7 +19,7 @@ use mailrook_types::{AccountId, Envelope, MailboxId, MessageId, Uid};
 use thiserror::Error;
 use tokio::task::yield_now;
 
-pub use self::text::{RuntimePool, SearchJob, SearchJobResult, SearchMemory, SearchPool};
+pub use self::text::{RuntimePool, SearchJob, SearchJobResult, SearchPool, reserve_search_memory};
 use crate::{Mailstore, ParsedMessageDetail, StoreError};
 
 /// Number of bytes of details to search before yielding to other tasks: under a millisecond.
@@ -125,8 +125,6 @@ pub struct MessageScan<'a> {
     pub query: Arc<dyn ScanQuery>,
     /// Bounds on the reads.
     pub limits: ScanLimits,
-    /// Budget for the texts being searched; `None` relies on [`ScanLimits::in_flight`] alone.
-    pub memory: Option<&'a SearchMemory>,
     /// Threads that search long texts.
     pub pool: &'a dyn SearchPool,
 }

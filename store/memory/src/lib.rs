@@ -39,7 +39,7 @@ use mailrook_store_api::{
     AccountDirectory, AccountWatch, AppendRequest, DeliveryRequest, MaildropLockOutcome, Mailstore,
     MessageLocation, OperationFingerprint, OperationTracker, ParsedMessageDetail, PreparedActions,
     PreparedMessage, RestoreRequest, RestoredMessage, SearchIndex, SharedTables, StoreError,
-    StoreFuture, TransmissionBegin, copy_body_range,
+    StoreFuture, TransmissionBegin, budget::MemoryPool, copy_body_range,
 };
 use mailrook_types::{
     AccountId, BlobHash, Feature, ModSeq, OperationId, ShardId, StoreClientId, Timestamp,
@@ -59,6 +59,7 @@ struct Process {
     /// See [`MemoryCluster::disconnect_at`]; 0 if no disconnection is planned.
     steps_left: AtomicU32,
     search_index: SearchIndex,
+    memory_pool: MemoryPool,
 }
 
 impl Process {
@@ -68,6 +69,7 @@ impl Process {
             reachable: AtomicBool::new(true),
             steps_left: AtomicU32::new(0),
             search_index,
+            memory_pool: MemoryPool::default(),
         })
     }
 }
@@ -689,6 +691,10 @@ impl Mailstore for MemoryCluster {
         let read =
             |(hash, range): (_, Range<u32>)| self.body_now(hash, range.start, range.end).ok();
         Some(futures::future::ready(ranges.into_iter().map_while(read).collect()).boxed())
+    }
+
+    fn memory_pool(&self) -> &MemoryPool {
+        &self.1.memory_pool
     }
 
     fn search_index(&self) -> &SearchIndex {

@@ -22,7 +22,7 @@ use mailrook_types::{ModSeq, Timestamp, Uid, UidSet};
 
 pub(crate) use self::{
     bounds::ReceivedDateCache,
-    resources::{SEARCH_MEMORY_KIB, run_on_blocking_pool},
+    resources::run_on_blocking_pool,
     scan::{ResultLimit, SearchResult},
 };
 use self::{

@@ -18,6 +18,7 @@ use mailrook_sasl::{ChannelBindings, Mechanism, SaslClient};
 use mailrook_store_api::{
     AccountDirectory, AccountWatch, AppendRequest, DeliveryRequest, MaildropLockOutcome, Mailstore,
     MessageLocation, OperationTracker, RestoreRequest, SearchIndex, StoreError, StoreFuture,
+    budget::MemoryPool,
     current_stall_observer,
     meta::MetaCommand,
     shard::{
@@ -308,6 +309,10 @@ impl Mailstore for Stalling {
         end: u32,
     ) -> StoreFuture<'_, Bytes> {
         self.twin.read_body(account, hash, start, end)
+    }
+
+    fn memory_pool(&self) -> &MemoryPool {
+        self.twin.memory_pool()
     }
 
     fn search_index(&self) -> &SearchIndex {

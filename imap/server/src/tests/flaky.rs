@@ -12,6 +12,7 @@ use futures::{FutureExt, TryFutureExt};
 use mailrook_store_api::{
     AccountWatch, AppendRequest, DeliveryRequest, MaildropLockOutcome, Mailstore, MessageLocation,
     OperationTracker, RestoreRequest, SearchIndex, StoreError, StoreFuture,
+    budget::MemoryPool,
     shard::{
         AccountOperation, AccountOperationReply, AppendResult, CommandRefusal,
         DeliveryAckConfirmation, DeliveryOutcome, MailboxRef, MaildropLockCommand, ShardAnswer,
@@ -195,6 +196,10 @@ impl Mailstore for Flaky {
         }
         let end = end.min(self.body_len_max.max(start));
         self.twin.read_body(account, hash, start, end)
+    }
+
+    fn memory_pool(&self) -> &MemoryPool {
+        self.twin.memory_pool()
     }
 
     fn search_index(&self) -> &SearchIndex {

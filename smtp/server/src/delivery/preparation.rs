@@ -9,6 +9,7 @@ use mailrook_filter_api::{
 use mailrook_smtp_proto::{EnhancedCode, MailCommand, ReplyCode, RetParameter, SmtpReply};
 use mailrook_store_api::{
     StoreError,
+    budget::Reservation,
     shard::{Custody, DeduplicationKey, JobHold, MessageProvenance, SenderTrust},
 };
 use mailrook_types::{AccountId, Feature};
@@ -26,7 +27,6 @@ use crate::{
     envelope_changes::apply_envelope_changes,
     guarded_filter::GuardedFilterSession,
     header_addresses,
-    memory_budget::MemoryReservation,
     message_buffer::MessageBuffer,
     message_preparation::{self, DeliverableMessage},
     metrics::add,
@@ -41,7 +41,7 @@ pub(super) struct JudgedMessage {
     mail: MailCommand,
     rcpts: Vec<AcceptedRecipient>,
     octets: Bytes,
-    memory: Option<MemoryReservation>,
+    memory: Reservation,
     /// Recipients that were excluded because of a loop or a rule, with their replies.
     pub(super) looping: Vec<(usize, SmtpReply)>,
     /// Destinations that access rules put on hold.
@@ -72,7 +72,7 @@ pub(super) struct PreparedDelivery {
     pub(super) has_held_copies: bool,
     /// Header to return in a success DSN. Empty if none is requested.
     pub(super) report_header: Vec<u8>,
-    pub(super) memory: Option<MemoryReservation>,
+    pub(super) memory: Option<Reservation>,
 }
 
 impl PreparedDelivery {
@@ -95,7 +95,7 @@ pub(super) async fn judge(
     filter: &mut GuardedFilterSession,
     transaction: MailTransaction,
     octets: Bytes,
-    memory: Option<MemoryReservation>,
+    memory: Reservation,
     discards: &mut Discards,
 ) -> Result<Option<JudgedMessage>, SmtpReply> {
     let trace = &context.trace;
@@ -264,30 +264,29 @@ pub(super) async fn prepare(
         junk_accounts: instructions.junk_accounts,
         is_junk_for_all: instructions.is_junk_for_all,
         report_header,
-        memory,
+        memory: Some(memory),
     })
 }
 
 /// Takes the message data out of the transaction and checks it.
-pub(super) fn take_body(
+pub(super) async fn take_body(
     shared: &SmtpServerState,
     body: Option<MessageBuffer>,
-) -> Result<(Bytes, Option<MemoryReservation>), SmtpReply> {
+) -> Result<(Bytes, Reservation), SmtpReply> {
     let body = body.ok_or_else(|| {
         policy::store_unreachable(&StoreError::Internal(
             "end of data without a message in progress".to_owned(),
         ))
     })?;
-    if body.is_out_of_memory() {
+    let Ok((octets, memory)) = body.finish().await else {
         let text = "too much mail in flight, try again later";
         return Err(SmtpReply::new(
             ReplyCode::InsufficientStorage452,
             EnhancedCode::SYSTEM_FULL,
             text,
         ));
-    }
-    policy::check_loop(body.octets(), &shared.settings.hostname)?;
-    let (octets, memory) = body.into_parts();
+    };
+    policy::check_loop(&octets, &shared.settings.hostname)?;
     add(&shared.metrics.octets_received, octets.len() as u64);
     Ok((Bytes::from(octets), memory))
 }

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use mailrook_net::Stream;
 use mailrook_smtp_proto::{HelloName, MailCommand, MessageRefusal, SmtpReply, SmtpServiceKind};
 use mailrook_store_api::{
-    TransmissionBegin, meta::LoginAccount, shard::limits::CONFIRMED_KEY_RETENTION,
+    TransmissionBegin, budget::MemoryOwner, meta::LoginAccount,
+    shard::limits::CONFIRMED_KEY_RETENTION,
 };
 use mailrook_types::{ReversePath, Timestamp};
 
@@ -13,7 +14,6 @@ use super::{SessionDriver, SmtpSessionEnd};
 use crate::{
     delivery::{self, DeliveryContext},
     mail_log::MailLog,
-    memory_budget::BudgetOwner,
     message_buffer::MessageBuffer,
     metrics::{add, count},
     policy::{self, rate::RateLimiter},
@@ -114,17 +114,14 @@ impl SessionDriver {
 
     pub(super) fn on_data(&mut self) {
         self.deadlines.begin_message();
-        let owner = self.rate_limited_address().map(|site| match &self.user {
-            Some(user) => BudgetOwner::Account(user.record.id),
-            None => BudgetOwner::Network(site),
-        });
+        let owner = match (self.logged_in(), self.rate_limited_address().or(self.ip())) {
+            (Some(user), _) => MemoryOwner::Account(user.record.id.0),
+            (None, Some(network)) => MemoryOwner::Network(network),
+            (None, None) => MemoryOwner::Server,
+        };
         if let Some(transaction) = &mut self.transaction {
-            let size_max = self.shared.settings.smtp.message_size_max.0;
-            let share = self.shared.memory.share(owner, size_max);
-            transaction.body = Some(MessageBuffer::new(
-                share,
-                self.shared.settings.timeouts.memory,
-            ));
+            let size = transaction.mail.size;
+            transaction.body = Some(MessageBuffer::new(&self.shared, owner, size));
         }
         let replies_len = self.session.output().len();
         self.session.accept();

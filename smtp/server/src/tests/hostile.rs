@@ -147,43 +147,6 @@ async fn memory_for_messages_is_bounded() {
     second.talk("C: .\nS: 250").await;
 }
 
-#[tokio::test]
-async fn one_network_does_not_hold_all_the_memory() {
-    let rig = Rig::with(|settings| {
-        settings.smtp.message_size_max.0 = 1_000_000;
-        settings.smtp.memory_max.0 = 24_000_000;
-        settings.timeouts.memory = Duration::from_millis(60);
-    })
-    .await;
-    let begin = "C: MAIL FROM:<a@client.test>\nS: 250\nC: RCPT TO:<user1@example.test>\nS: 250\nC: DATA\nS: 354";
-    let text = b"0123456789abcde\r\n".repeat(50_000);
-    // Slow clients of one /64: enough to use all memory, and none finishes its message.
-    let mut slow = Vec::new();
-    for n in 1..=30 {
-        let from = format!("[2001:db8::{n}]:1234");
-        let mut client = rig.connect_to(rig.endpoint(SmtpServiceKind::Mx), &from);
-        client.hello().await;
-        client.talk(begin).await;
-        client.send(&text).await;
-        slow.push(client);
-    }
-    // A client in another network, and one on this machine, can continue.
-    for from in ["[2001:db8:0:1::1]:1234", "127.0.0.1:1234"] {
-        let mut other = rig.connect_to(rig.endpoint(SmtpServiceKind::Mx), from);
-        other.hello().await;
-        other.talk(begin).await;
-        other.send(&text).await;
-        other.talk("C: .\nS: 250").await;
-    }
-    let mut put_off = 0;
-    for mut client in slow {
-        client.talk("C: .").await;
-        let reply = client.reply().await;
-        put_off += u32::from(reply.starts_with("452 4.3.1"));
-    }
-    assert!((25..30).contains(&put_off), "{put_off} of 30 were put off");
-}
-
 /// Otherwise each reload of the settings would allow the process as much memory again.
 #[tokio::test]
 async fn memory_is_bounded_across_a_change_of_settings() {

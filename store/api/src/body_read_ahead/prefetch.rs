@@ -5,8 +5,8 @@ use std::{collections::VecDeque, ops::Range};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use mailrook_budget::Reservation;
 use mailrook_types::{AccountId, BlobHash};
-use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{Piece, Plan, PlanPosition, Window};
 use crate::Mailstore;
@@ -26,10 +26,6 @@ const BATCHES_MAX: usize = 3;
 /// thread switch per read, but on a slow disk its concurrency matters to a shorter plan.
 const LONG_PLAN_RANGES_MIN: usize = 3 * super::WINDOW_READS_MAX;
 
-/// Free memory for the batches of this process, in KiB. It is separate from the budget for reads
-/// from other nodes, which gain far more.
-static FREE_KIB: Semaphore = Semaphore::const_new(64 << 10);
-
 /// Batches that a command has requested, in plan order.
 #[derive(Default)]
 pub(super) struct Prefetcher {
@@ -45,7 +41,7 @@ pub(super) struct Batch {
     ranges: Vec<(BlobHash, Range<u32>)>,
     end: PlanPosition,
     bytes: BoxFuture<'static, Vec<Bytes>>,
-    memory: SemaphorePermit<'static>,
+    memory: Reservation,
 }
 
 impl Prefetcher {
@@ -131,7 +127,7 @@ impl Batch {
         if next.ranges.is_empty() {
             return None;
         }
-        let memory = FREE_KIB.try_acquire_many(next.kib).ok()?;
+        let memory = next.try_reserve(store.memory_pool(), account)?;
         Some(Batch {
             bytes: store.prefetch_bodies(account, next.ranges.clone())?,
             ranges: next.ranges,
@@ -158,6 +154,7 @@ impl Batch {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
+    use mailrook_budget::MemoryPool;
     use mailrook_shard::{
         AccountOperation, AccountOperationReply, AppendResult, CommandRefusal,
         DeliveryAckConfirmation, DeliveryOutcome, MaildropLockCommand, ShardAnswer, ShardQuery,
@@ -174,6 +171,7 @@ mod tests {
     /// Store that only starts prefetches.
     struct PrefetchStore {
         has_replica: bool,
+        pool: MemoryPool,
     }
 
     macro_rules! unused_calls {
@@ -192,6 +190,10 @@ mod tests {
         ) -> Option<BoxFuture<'static, Vec<Bytes>>> {
             let bodies = std::future::pending::<Vec<Bytes>>().boxed();
             self.has_replica.then_some(bodies)
+        }
+
+        fn memory_pool(&self) -> &MemoryPool {
+            &self.pool
         }
 
         fn search_index(&self) -> &SearchIndex {
@@ -234,7 +236,10 @@ mod tests {
                 reader.plan(BlobHash([1; 32]), 10, 0..10);
             }
             let plan = reader.state.into_inner().plan;
-            let store = PrefetchStore { has_replica };
+            let store = PrefetchStore {
+                has_replica,
+                pool: MemoryPool::default(),
+            };
             let mut prefetcher = Prefetcher::default();
             for expected in [batches > 0, false] {
                 let has_started = prefetcher.start_early(&store, AccountId(1), &plan, 10);

@@ -20,7 +20,7 @@ const RETENTION: Duration = Duration::from_secs(25 * 3600);
 type ListedFile = (UploadId, u64, Timestamp, bool);
 
 fn files(cluster: &MemoryCluster) -> UploadedFiles {
-    UploadedFiles::new(Arc::new(cluster.clone()), FILE_MAX)
+    UploadedFiles::new(Arc::new(cluster.clone()), Default::default(), FILE_MAX)
 }
 
 /// Uploads a file in pieces of 100,000 bytes.

@@ -8,8 +8,9 @@ use mailrook_jmap::Id;
 use mailrook_mime::{TransferDecoder, find_part, parse_structure, slice_range};
 use mailrook_store_api::{
     BODY_READ_MAX, BodyReadAhead, Mailstore, StoreError, StoreFuture, UploadError,
+    budget::{MemoryOwner, MemoryUse, Reservation},
 };
-use mailrook_types::{AccountId, BlobHash, BodyPart};
+use mailrook_types::{AccountId, BlobHash, BodyPart, message_memory::message_peak};
 use std::sync::Arc;
 
 use crate::{
@@ -23,6 +24,11 @@ use crate::{
 pub trait UploadSource: Send + Sync {
     /// Returns a file of this account; `None` if there is none, or if it has expired.
     fn read<'a>(&'a self, account: AccountId, id: &'a Id) -> StoreFuture<'a, Option<Bytes>>;
+
+    /// Returns the size of a file. A source of large files does this without reading them.
+    fn size<'a>(&'a self, account: AccountId, id: &'a Id) -> StoreFuture<'a, Option<u64>> {
+        Box::pin(async move { Ok(self.read(account, id).await?.map(|file| file.len() as u64)) })
+    }
 
     /// Stores a file as if the user had uploaded it, and returns its id.
     fn write(&self, account: AccountId, file: Bytes) -> BoxFuture<'_, Result<Id, UploadError>>;
@@ -73,6 +79,28 @@ impl MailMethods {
 }
 
 impl MailAccount<'_> {
+    /// Waits for the memory to process a message of `size` bytes. The caller must not wait for
+    /// more while it holds the result.
+    pub(crate) async fn reserve_memory(&self, size: u64) -> Result<Reservation, StoreError> {
+        let pool = self.methods.store.memory_pool();
+        let owner = MemoryOwner::Account(self.uploader().0);
+        let peak = message_peak(size.min(self.methods.message_bytes_max as u64));
+        Ok(pool.reserve(MemoryUse::Jmap, owner, peak).await?)
+    }
+
+    /// Returns the size of the file or message that contains a blob; 0 if there is none.
+    pub(crate) async fn blob_source_size(&self, id: &Id) -> Result<u64, StoreError> {
+        let size = match BlobId::parse(id).map(|id| id.source) {
+            Some(BlobSource::Upload(id)) => self.methods.uploads.size(self.uploader(), &id).await?,
+            Some(BlobSource::Message(message)) => {
+                let emails = self.emails(vec![message], false).await?.unwrap_or_default();
+                emails.first().map(|email| u64::from(email.size))
+            }
+            None => None,
+        };
+        Ok(size.unwrap_or(0))
+    }
+
     /// Finds one of the user's uploads, or a message or part that the user can read.
     pub(crate) async fn find_blob(&self, id: &Id) -> Result<Option<Blob>, StoreError> {
         let Some(BlobId { source, parts }) = BlobId::parse(id) else {
@@ -168,8 +196,11 @@ impl Blob {
 
     /// Reads all bytes.
     pub(crate) async fn read_all(self) -> Result<Vec<u8>, StoreError> {
+        if let BlobContent::Memory(file) = self.content {
+            return Ok(file.into());
+        }
+        let mut all = Vec::with_capacity(self.size().unwrap_or(0) as usize);
         let mut pieces = self.into_stream();
-        let mut all = Vec::new();
         while let Some(piece) = pieces.next().await {
             all.extend_from_slice(&piece?);
         }

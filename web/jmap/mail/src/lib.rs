@@ -34,9 +34,7 @@ use futures::{FutureExt, future::BoxFuture};
 use mailrook_bayes::JunkTrainer;
 use mailrook_cache::Cache;
 use mailrook_jmap::{Arguments, CallContext, Invocation, MethodError, MethodErrorType, Methods};
-use mailrook_store_api::{
-    AccountDirectory, Mailstore, SharedTables, StoreError, message_scan::SearchMemory,
-};
+use mailrook_store_api::{AccountDirectory, Mailstore, SharedTables, StoreError};
 use mailrook_types::{AccountId, Feature, MailboxName, MessageId, ModSeq};
 use serde_json::{Value, json};
 
@@ -52,7 +50,7 @@ pub use crate::{
 use crate::{
     error::unknown_account,
     index::IndexCache,
-    query::{SEARCH_MEMORY_KIB, SORT_PROPERTIES, SortKeyCache},
+    query::{SORT_PROPERTIES, SortKeyCache},
     sharing::Sharing,
 };
 
@@ -74,7 +72,6 @@ pub struct MailMethods {
     tracking_accounts: Cache<AccountId, ()>,
     indexes: IndexCache,
     sort_keys: SortKeyCache,
-    search_memory: SearchMemory,
 }
 
 impl MailMethods {
@@ -94,7 +91,6 @@ impl MailMethods {
             tracking_accounts: Cache::new(TRACKING_ACCOUNTS_MAX),
             indexes: IndexCache::default(),
             sort_keys: SortKeyCache::default(),
-            search_memory: SearchMemory::new(SEARCH_MEMORY_KIB),
         }
     }
 

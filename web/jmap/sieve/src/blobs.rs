@@ -42,6 +42,11 @@ impl UploadSource for ScriptBlobs {
         .boxed()
     }
 
+    /// Scripts are too small to count.
+    fn size<'a>(&'a self, account: AccountId, id: &'a Id) -> StoreFuture<'a, Option<u64>> {
+        self.uploads.size(account, id)
+    }
+
     fn write(&self, account: AccountId, file: Bytes) -> BoxFuture<'_, Result<Id, UploadError>> {
         self.uploads.write(account, file)
     }

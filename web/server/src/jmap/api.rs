@@ -20,8 +20,8 @@ use tokio::{
 use super::{
     JmapServer, JmapState, JmapUser, Problem,
     answers::RequestIdentity,
+    body_memory::{BodyBuffer, BufferError, NO_MEMORY, RequestBuffer},
     capability::AllMethods,
-    memory_budget::{BodyBuffer, BufferError, NO_MEMORY},
 };
 use crate::usage::{RequestKind, UsagePermit};
 
@@ -43,7 +43,7 @@ pub(super) async fn api(
     body: Body,
 ) -> Result<Response, Problem> {
     let permit = server.usage.begin(user.account, RequestKind::Api)?;
-    let memory = Arc::clone(&server.memory);
+    let memory = server.memory.clone();
     let buffer = memory.request(user.account);
     let reading = read_body(&headers, body, buffer, server.limits.max_size_request);
     let body = server.while_authorized(&user, reading).await?;
@@ -131,7 +131,7 @@ pub(super) async fn run_calls(
 async fn read_body(
     headers: &HeaderMap,
     body: Body,
-    mut buffer: BodyBuffer,
+    mut buffer: RequestBuffer,
     bytes_max: u64,
 ) -> Result<BodyBuffer, Problem> {
     let content_type = headers.get(header::CONTENT_TYPE);
@@ -153,7 +153,7 @@ async fn read_body(
     loop {
         let piece = match timeout_at(deadline, pieces.next()).await {
             Ok(Some(Ok(piece))) => piece,
-            Ok(None) => return Ok(buffer),
+            Ok(None) => return buffer.finish().map_err(refusal),
             Ok(Some(Err(_))) => return Err(Problem::new(400, "the request body is incomplete")),
             Err(_) => return Err(Problem::new(408, "timed out reading the request")),
         };

@@ -15,13 +15,13 @@ mod account_row;
 mod answers;
 mod api;
 mod blobs;
+mod body_memory;
 mod capability;
 mod cors;
 mod download;
 mod events;
 mod journal;
 mod media_type;
-mod memory_budget;
 mod polled_states;
 mod retry;
 mod session;
@@ -45,13 +45,13 @@ use axum::{
 };
 use mailrook_auth::{BrowserLogins, RequestUser};
 use mailrook_jmap::{AccessibleAccount, Id, Limits, RequestError, SharedAccountSource};
-use mailrook_store_api::{Mailstore, SharedTables, UploadedFiles};
+use mailrook_store_api::{Mailstore, SharedTables, UploadedFiles, budget::MemoryUse};
 use mailrook_types::AccountId;
 
 use answers::AnswerStore;
 pub use blobs::{BlobContent, BlobSource, UploadedBlobs};
+use body_memory::BodyMemory;
 pub use capability::JmapCapability;
-use memory_budget::MemoryBudget;
 use web_push::WebPush;
 pub use web_push::{WebPushCounters, WebPushServices};
 
@@ -78,7 +78,7 @@ pub struct JmapServices {
     pub capabilities: Vec<JmapCapability>,
     /// Limits that are advertised and enforced.
     pub limits: Limits,
-    /// Memory for requests and responses in transit, in bytes. One user gets an eighth, which must
+    /// Cap on JMAP's use of the memory pool, in bytes. One user's bodies get an eighth, which must
     /// hold the largest request.
     pub memory_bytes_max: usize,
     /// Dependencies of push subscriptions; `None` on a node that cannot send requests.
@@ -100,7 +100,7 @@ struct JmapServer {
     tables: Arc<dyn SharedTables>,
     web_push: Option<Arc<WebPush>>,
     usage: Arc<UserUsage>,
-    memory: Arc<MemoryBudget>,
+    memory: BodyMemory,
 }
 
 /// Router state of the JMAP routes.
@@ -129,6 +129,8 @@ pub fn jmap_router(services: JmapServices) -> Router {
     } = services;
     let web_push = web_push.map(|services| WebPush::new(services, &mailstore, &tables));
     capabilities.extend(web_push.as_ref().map(WebPush::capability));
+    let pool = mailstore.memory_pool().clone();
+    pool.set_cap(MemoryUse::Jmap, memory_bytes_max as u64);
     let server = Arc::new(JmapServer {
         logins,
         mailstore,
@@ -141,7 +143,10 @@ pub fn jmap_router(services: JmapServices) -> Router {
         tables,
         web_push,
         usage: UserUsage::new(&limits),
-        memory: MemoryBudget::new(memory_bytes_max, limits.max_size_request),
+        memory: BodyMemory {
+            pool,
+            request_bytes_max: limits.max_size_request,
+        },
         limits: Arc::new(limits),
     });
     if let Some(web_push) = &server.web_push {

@@ -227,7 +227,8 @@ fn services(cluster: &MemoryCluster, notes: &Arc<Notes>) -> JmapServices {
         max_concurrent_requests: 2,
         ..Limits::default()
     };
-    let uploads = UploadedFiles::new(Arc::clone(&process) as _, limits.max_size_upload);
+    let memory = process.memory_pool().clone();
+    let uploads = UploadedFiles::new(Arc::clone(&process) as _, memory, limits.max_size_upload);
     let revocations = Arc::<RevocationWatcher>::default();
     let (watcher, directory) = (Arc::clone(&revocations), Arc::clone(&process));
     tokio::spawn(async move { watcher.run(&*directory, &SessionRegistry::new()).await });

@@ -3,6 +3,7 @@
 use mailrook_store_api::{
     AccountWatch, AppendRequest, MaildropLockOutcome, MessageLocation, OperationTracker,
     PreparedActions, RestoreRequest, SearchIndex, StoreError, StoreFuture,
+    budget::MemoryPool,
     shard::{
         AccountOperation, AccountOperationReply, AppendResult, CommandRefusal,
         DeliveryAckConfirmation, DeliveryOutcome, MailboxRef, MaildropLockCommand, ShardAnswer,
@@ -45,6 +46,10 @@ impl Mailstore for LostBodies {
             }
             Err(StoreError::Internal(format!("body {hash} does not exist")))
         })
+    }
+
+    fn memory_pool(&self) -> &MemoryPool {
+        self.twin.memory_pool()
     }
 
     fn search_index(&self) -> &SearchIndex {

@@ -3,6 +3,8 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
+use mailrook_store_api::budget::{MemoryOwner, MemoryUse, Reservation};
+
 use super::{BOB, shared, wait_for_rights};
 use crate::tests::{
     flaky::flaky_rig,
@@ -94,11 +96,17 @@ async fn a_move_that_fails_halfway_is_finished_with_one_copy_each() {
     }
 }
 
+/// Caps the memory of IMAP, and takes all of it but the headroom for small messages.
+fn hold_memory(rig: &Rig, cap: u64) -> Reservation {
+    let pool = rig.context.store.memory_pool();
+    pool.set_cap(MemoryUse::Imap, cap);
+    pool.try_reserve(MemoryUse::Imap, MemoryOwner::Server, cap)
+        .unwrap()
+}
+
 /// Lets a command of `client` wait for memory until `meanwhile` has ended.
 async fn held_up(rig: &Rig, client: &mut Wire, command: &str, meanwhile: impl Future<Output = ()>) {
-    let memory = &rig.context.append_memory;
-    let all = u32::try_from(memory.available_permits()).unwrap();
-    let all = memory.acquire_many(all).await.unwrap();
+    let all = hold_memory(rig, 1);
     client.send(format!("{command}\r\n").as_bytes()).await;
     tokio::time::sleep(Duration::from_millis(200)).await;
     meanwhile.await;
@@ -176,9 +184,7 @@ async fn messages_are_moved_to_the_last_for_a_client_that_is_gone() {
     let (_owner, mut bob) = shared(&rig, "lrswite").await;
     bob.play("C: a1 SELECT \"Other Users/user1@example.test/Projects\"\nS~ a1 OK ...")
         .await;
-    let memory = &rig.context.append_memory;
-    let all = u32::try_from(memory.available_permits()).unwrap();
-    let all = memory.acquire_many(all).await.unwrap();
+    let all = hold_memory(&rig, 1);
     bob.play("C: a2 MOVE 1:3 INBOX\nS: * OK [INPROGRESS ...] ...")
         .await;
     let Wire {
@@ -202,9 +208,7 @@ async fn messages_are_copied_with_little_memory() {
     rig.add_mail(&[&format!("Subject: long\n\n{large}")]).await;
     let mut inbox = rig.selected().await;
     inbox.play("C: a1 COPY 4 Projects\nS~ a1 OK ...").await;
-    let memory = &rig.context.append_memory;
-    let all = u32::try_from(memory.available_permits()).unwrap();
-    let others = memory.acquire_many(all - 3).await.unwrap();
+    let others = hold_memory(&rig, 200_000);
     bob.play("C: a1 SELECT \"Other Users/user1@example.test/Projects\"\nS~ a1 OK ...")
         .await;
     bob.send(b"a2 COPY 1:4 INBOX\r\n").await;
@@ -227,5 +231,5 @@ async fn messages_are_copied_with_little_memory() {
         .await;
     drop(others);
     bob.play("S: a2 OK [COPYUID ... 1:4 1:4] ...").await;
-    assert_eq!(memory.available_permits(), all as usize);
+    assert_eq!(rig.context.store.memory_pool().usage().used, 0);
 }

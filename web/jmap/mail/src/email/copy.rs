@@ -120,6 +120,8 @@ async fn copy_email(
     let original = visible.ok_or_else(not_found)?;
     let blob = Id::parse(&BlobId::message(message).to_string()).map_err(|_| not_found())?;
     context.budget.spend(original.size as usize)?;
+    let memory = to.reserve_memory(original.size.into()).await;
+    let _memory = memory.map_err(store_set_error)?;
     let blob = from.find_blob(&blob).await.map_err(store_set_error)?;
     let raw = blob
         .ok_or_else(not_found)?

@@ -104,6 +104,14 @@ async fn import_email(
         return Err(SetError::invalid_properties([name], text));
     }
     context.budget.spend(0)?;
+    let size = account
+        .blob_source_size(&blob)
+        .await
+        .map_err(store_set_error)?;
+    let _memory = account
+        .reserve_memory(size)
+        .await
+        .map_err(store_set_error)?;
     let blob = account.find_blob(&blob).await.map_err(store_set_error)?;
     let blob = blob.ok_or_else(|| wrong_blob("there is no such blob"))?;
     let mut raw = blob.read_all().await.map_err(store_set_error)?;

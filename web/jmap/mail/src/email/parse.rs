@@ -47,6 +47,11 @@ pub(crate) async fn parse(
     let (mut parsed, mut not_parsable, mut not_found) = (BTreeMap::new(), Vec::new(), Vec::new());
     for id in blob_ids {
         context.budget.spend(0)?;
+        let size_max = account.blob_source_size(&id).await.map_err(store_error)?;
+        let _memory = account
+            .reserve_memory(size_max)
+            .await
+            .map_err(store_error)?;
         let blob = account.find_blob(&id).await.map_err(store_error)?;
         let (Some(blob), Some(source)) = (blob, BlobId::parse(&id)) else {
             not_found.push(id);

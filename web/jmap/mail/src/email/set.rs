@@ -8,6 +8,7 @@ use mailrook_jmap::{
 };
 use mailrook_store_api::{
     MailstoreCalls, StoreError,
+    budget::Reservation,
     shard::{EmailRecord, EmailUpdate, MailboxesUpdate, account_operation},
 };
 use mailrook_types::{MessageId, Timestamp};
@@ -137,9 +138,14 @@ impl EmailSetter<'_> {
         let received = take_received(&mut properties)?.unwrap_or(now);
         context.budget.spend(0)?;
         let message = NewMessage::parse(properties)?;
+        let _memory = self
+            .reserve_memory(&message)
+            .await
+            .map_err(store_set_error)?;
         let blobs = self.read_blobs(&message, &context.budget).await?;
         let key = context.creation_key(creation);
         let raw = message.write(&blobs, &key, now);
+        drop(blobs);
         context.budget.spend(raw.len())?;
         let steps = if mailboxes.len() > 1 { 2 } else { 1 };
         let email = NewEmail {
@@ -151,6 +157,15 @@ impl EmailSetter<'_> {
         };
         let email = self.account.create_email(names, email).await?;
         Ok((email, steps))
+    }
+
+    /// Waits for the memory to attach a message's blobs, which grow by three eighths in base64.
+    async fn reserve_memory(&self, message: &NewMessage) -> Result<Reservation, StoreError> {
+        let mut size: u64 = 0;
+        for (id, parts) in message.blobs() {
+            size += self.account.blob_source_size(&id).await? * parts as u64;
+        }
+        self.account.reserve_memory(size * 11 / 8).await
     }
 
     /// Reads the blobs that a message references, up to the message size limit.

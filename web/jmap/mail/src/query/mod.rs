@@ -18,7 +18,6 @@ pub(crate) use self::{
     condition::EmailCondition,
     filter::EmailFilter,
     run::query,
-    scan::SEARCH_MEMORY_KIB,
     sort::{SORT_PROPERTIES, SortKeyCache},
 };
 pub use words::parse_words;

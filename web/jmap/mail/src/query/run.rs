@@ -149,7 +149,6 @@ impl EmailSearch<'_> {
                 store,
                 account: account.id,
                 filter: Arc::new(filter),
-                memory: &methods.search_memory,
             };
             // If the messages still have to be sorted, the search cannot stop early.
             let wanted = if is_in_order { self.wanted } else { usize::MAX };

@@ -6,9 +6,7 @@ use std::sync::Arc;
 use mailrook_search::{MatchResult, MessageMatcher};
 use mailrook_store_api::{
     Mailstore, ParsedMessageDetail, StoreError,
-    message_scan::{
-        MessageScan, RuntimePool, ScanCandidate, ScanLimits, ScanQuery, ScanSource, SearchMemory,
-    },
+    message_scan::{MessageScan, RuntimePool, ScanCandidate, ScanLimits, ScanQuery, ScanSource},
 };
 use mailrook_types::{AccountId, MailboxId, MessageId};
 
@@ -29,10 +27,6 @@ const LIMITS: ScanLimits = ScanLimits {
     reads_header_first: false,
 };
 
-/// Process-wide memory limit for messages being searched, in KiB. A larger message is searched
-/// alone.
-pub(crate) const SEARCH_MEMORY_KIB: u32 = 128 << 10;
-
 /// Email that may match, with one of its mailboxes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Candidate {
@@ -45,7 +39,6 @@ pub(crate) struct EmailScan<'s> {
     pub(crate) store: &'s dyn Mailstore,
     pub(crate) account: AccountId,
     pub(crate) filter: Arc<EmailFilter>,
-    pub(crate) memory: &'s SearchMemory,
 }
 
 /// Filter with the rows of one page of candidates.
@@ -80,7 +73,6 @@ impl EmailScan<'_> {
             source: ScanSource::Emails(&ids),
             query: Arc::new(PageQuery { filter, rows }),
             limits: LIMITS,
-            memory: Some(self.memory),
             pool: &RuntimePool,
         };
         scan.mark_matches(undecided, &mut hits).await?;

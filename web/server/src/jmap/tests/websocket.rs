@@ -2,6 +2,7 @@
 
 use futures::SinkExt;
 use mailrook_auth::BrowserLogin;
+use mailrook_store_api::budget::MemoryUse;
 use tokio_tungstenite::{
     WebSocketStream, client_async,
     tungstenite::{
@@ -335,6 +336,31 @@ async fn unfinished_messages_and_unsent_responses_count_against_the_memory_budge
     assert!(serde_json::from_slice::<Value>(&body).is_ok());
     drop(body);
     assert_eq!(post().await.status().as_u16(), 200);
+}
+
+#[tokio::test]
+async fn stalled_request_is_evicted_and_refusals_are_counted() {
+    let mut site = Site::new().await;
+    let services = services(&site.cluster, &site.notes);
+    let pool = services.mailstore.memory_pool().clone();
+    pool.set_total(800_000);
+    site.router = jmap_router(services);
+    let refusals = || pool.usage().uses[MemoryUse::Jmap as usize].refusals;
+    let large = echo_request(&"x".repeat(70_000));
+    let post = async |body: &str| {
+        let posted = request("POST /jmap/api", &[LOGIN, JSON], body.to_owned());
+        let response = site.router.clone().oneshot(posted).await.unwrap();
+        response.status().as_u16()
+    };
+    let mut stalled = Socket::logged_in(&site).await;
+    tokio::time::pause();
+    stalled.send_fragment(Data::Text, large.as_bytes()).await;
+    assert_eq!((post(&echo_request("small")).await, refusals()), (200, 0));
+    assert_eq!((post(&large).await, refusals()), (503, 1));
+    tokio::time::advance(Duration::from_secs(6)).await;
+    assert_eq!((post(&large).await, refusals()), (200, 2));
+    stalled.finish_message().await;
+    assert_eq!(stalled.receive().await, json!({"closed": 1013}));
 }
 
 #[tokio::test]

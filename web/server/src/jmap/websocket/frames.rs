@@ -9,7 +9,6 @@
 
 use std::{
     io::{self, Cursor},
-    sync::Arc,
     time::Duration,
 };
 
@@ -25,7 +24,7 @@ use tokio_tungstenite::tungstenite::protocol::frame::{
     coding::{CloseCode, Control, Data, OpCode},
 };
 
-use crate::jmap::memory_budget::{BodyBuffer, BufferError, MemoryBudget, NO_MEMORY};
+use crate::jmap::body_memory::{BodyBuffer, BodyMemory, BufferError, NO_MEMORY, RequestBuffer};
 
 /// Timeout for the next message or pong, and for sending one; the same as for an HTTP request body.
 pub(super) const MESSAGE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -70,10 +69,10 @@ pub(super) struct FrameWriter {
 
 struct FrameReader {
     input: BufReader<Box<dyn AsyncRead + Send + Unpin>>,
-    memory: Arc<MemoryBudget>,
+    memory: BodyMemory,
     user: AccountId,
     /// Fragments of an unfinished message, and the time of the first.
-    unfinished: Option<(BodyBuffer, Instant)>,
+    unfinished: Option<(RequestBuffer, Instant)>,
     state: ReaderState,
 }
 
@@ -87,7 +86,7 @@ enum ReaderState {
 pub(super) fn split(
     connection: Stream,
     read_ahead: Vec<u8>,
-    memory: Arc<MemoryBudget>,
+    memory: BodyMemory,
     user: AccountId,
 ) -> (IncomingStream, FrameWriter) {
     let (input, output) = tokio::io::split(connection);
@@ -206,11 +205,11 @@ impl FrameReader {
             self.read_payload(&mut message, len, mask).await?;
             if !header.is_final {
                 self.unfinished = Some((message, started));
-            } else if std::str::from_utf8(message.as_ref()).is_ok() {
-                return Ok(Incoming::Text(message));
-            } else {
-                return Err(NOT_UTF8);
+                continue;
             }
+            let message = message.finish()?;
+            std::str::from_utf8(message.as_ref()).map_err(|_| NOT_UTF8)?;
+            return Ok(Incoming::Text(message));
         }
     }
 
@@ -228,7 +227,7 @@ impl FrameReader {
 
     async fn read_payload(
         &mut self,
-        message: &mut BodyBuffer,
+        message: &mut RequestBuffer,
         len: usize,
         mask: [u8; 4],
     ) -> Result<(), Closing> {
@@ -240,7 +239,9 @@ impl FrameReader {
             if count == 0 {
                 return Err(LOST);
             }
-            unmask(message.append(&available[..count])?, mask, offset);
+            let mut piece = available[..count].to_vec();
+            unmask(&mut piece, mask, offset);
+            message.append(&piece)?;
             self.input.consume(count);
             offset += count;
         }

@@ -18,7 +18,7 @@ use super::frames::{self, Closing, FrameWriter, Incoming, IncomingStream, LOST, 
 use crate::{
     jmap::{
         JmapServer, Problem,
-        memory_budget::BodyBuffer,
+        body_memory::BodyBuffer,
         state_changes::{self, Consumer, StateChange},
     },
     request_connection::{RequestConnection, UpgradedConnection},
@@ -72,7 +72,7 @@ pub(super) async fn serve(
     _permit: UsagePermit,
     upgraded: UpgradedConnection,
 ) {
-    let (read_ahead, memory) = (upgraded.read_ahead.to_vec(), Arc::clone(&server.memory));
+    let (read_ahead, memory) = (upgraded.read_ahead.to_vec(), server.memory.clone());
     let (incoming, writer) = frames::split(upgraded.stream, read_ahead, memory, user.account);
     let revoked = Arc::clone(&server.logins).wait_for_revocation(user.clone());
     let mut socket = JmapSocket {
