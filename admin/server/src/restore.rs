@@ -40,6 +40,9 @@ const COMMAND_BYTES: usize = 376 << 10;
 const MESSAGE_FIELDS_BYTES: usize = 128;
 /// Number of parts of a batch that are validated concurrently.
 const PREPARED_AT_ONCE: usize = 2;
+/// Age at which an unfinished restore counts as abandoned, so that a later one does not bring back
+/// rights that were revoked meanwhile.
+const MARK_LIFETIME: Duration = Duration::from_secs(7 * 86_400);
 
 fn restored(reply: RestoreReply) -> AdminResult {
     Ok(AdminReply::Restored { restored: reply })
@@ -250,9 +253,10 @@ impl RequestHandler {
         let name = format!("restore-unfinished-{object}");
         let Some(is_marked) = set else {
             let mark = self.directory.setting(&name).await?;
-            return restored(RestoreReply::Unfinished(mark.is_some()));
+            let is_marked = mark.is_some_and(|mark| is_current_mark(&mark, Timestamp::now()));
+            return restored(RestoreReply::Unfinished(is_marked));
         };
-        let value = is_marked.then(|| vec![1]);
+        let value = is_marked.then(|| Timestamp::now().0.to_be_bytes().to_vec());
         self.change(MetaCommand::PutSetting { name, value }).await?;
         restored(RestoreReply::Unfinished(is_marked))
     }
@@ -560,6 +564,12 @@ fn stored_second_factor(restored: &RestoredSecondFactor) -> Result<SecondFactor,
     })
 }
 
+/// True unless the mark, which holds the time at which it was set, has expired.
+fn is_current_mark(mark: &[u8], now: Timestamp) -> bool {
+    <[u8; 8]>::try_from(mark)
+        .is_ok_and(|time| now.distance(Timestamp(i64::from_be_bytes(time))) < MARK_LIFETIME)
+}
+
 fn decode_base64(text: &str) -> Result<Vec<u8>, AdminError> {
     let invalid = |_| AdminError::Invalid("a value is not valid Base64".to_owned());
     STANDARD.decode(text).map_err(invalid)
@@ -623,4 +633,17 @@ fn prepare(messages: Vec<StoredMessage>) -> Result<Vec<RestoredMessage>, AdminEr
         })
     };
     messages.into_iter().map(prepare).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_mark_of_an_abandoned_restore_expires() {
+        let mark = [0, 0, 0, 0, 0, 0, 1, 0];
+        let end = Timestamp(256).saturating_add(MARK_LIFETIME);
+        assert!(is_current_mark(&mark, Timestamp(end.0 - 1)));
+        assert!(!is_current_mark(&mark, end));
+    }
 }

@@ -185,6 +185,10 @@ impl AccountRestore<'_> {
     ) -> Result<AccountReport, RestoreError> {
         self.observer
             .progress(&format!("{}: reading the backup", record.address));
+        let is_staged = destination.is_none() && !self.dry_run;
+        if is_staged {
+            self.recreated.check_server(Object::Account(record))?;
+        }
         let is_recreated = self.recreates(record, destination)?;
         let is_in_place = self.into_folder.is_none() && self.is_own(record, destination)?;
         let (place, since) = ((record.shard, record.id), self.selection.deleted_since);
@@ -205,7 +209,6 @@ impl AccountRestore<'_> {
             }
             let address = destination.unwrap_or(&record.address);
             let shares = PastShares::load(self, record, address)?;
-            let is_staged = destination.is_none() && !self.dry_run;
             let mut target = match is_staged {
                 true => LiveAccount::stage(self.directory, self.live, record, self.server)?,
                 false => LiveAccount::new(address.clone(), self.server),

@@ -1,7 +1,8 @@
 //! Objects that a restore recreates, across interruptions.
 //!
 //! Settings return only with a recreated object, but a repeated restore finds that object in place.
-//! Each one is therefore marked in the directory before it appears, until the restore ends.
+//! Each one is therefore marked in the directory before it appears, until the restore ends or the
+//! mark expires.
 
 use std::{cell::RefCell, collections::BTreeMap};
 
@@ -11,7 +12,7 @@ use mailrook_types::{Address, Domain};
 
 use super::{
     admin_connection::AdminConnection,
-    error::RestoreError,
+    error::{RestoreError, failed},
     live_directory::{origin, postmaster},
 };
 
@@ -42,33 +43,40 @@ impl<'a> Recreated<'a> {
         self.marked.borrow().contains_key(&object.key())
     }
 
+    /// Fails if the server is too old to recreate the object.
+    pub(super) fn check_server(&self, object: Object<'_>) -> Result<(), RestoreError> {
+        self.mark(object, None)?.map(drop).ok_or_else(old_server)
+    }
+
     /// Marks an object that is about to be created.
     pub(super) fn begin(&self, object: Object<'_>) -> Result<(), RestoreError> {
         if !self.contains(object) {
-            let (key, subject) = (object.key(), object.subject());
-            self.server.send(restore_calls::unfinished(
-                subject.clone(),
-                key.clone(),
-                Some(true),
-            ))?;
-            self.marked.borrow_mut().insert(key, subject);
+            self.mark(object, Some(true))?.ok_or_else(old_server)?;
+            self.marked
+                .borrow_mut()
+                .insert(object.key(), object.subject());
         }
         Ok(())
     }
 
     /// Takes over an existing object if an interrupted restore has marked it, and then returns true.
     pub(super) fn resume(&self, object: Object<'_>) -> Result<bool, RestoreError> {
-        let (key, subject) = (object.key(), object.subject());
-        let read = restore_calls::unfinished(subject.clone(), key.clone(), None);
-        let is_marked = match self.server.send(read) {
-            // Up to version 0.3.0, servers keep no marks.
-            Err(RestoreError::Refused(why)) if why.contains("unknown variant") => false,
-            result => result?,
-        };
+        let is_marked = self.mark(object, None)? == Some(true);
         if is_marked {
-            self.marked.borrow_mut().insert(key, subject);
+            self.marked
+                .borrow_mut()
+                .insert(object.key(), object.subject());
         }
         Ok(is_marked)
+    }
+
+    /// Reads or sets a mark. Returns `None` if the server keeps no marks, as up to version 0.3.0.
+    fn mark(&self, object: Object<'_>, set: Option<bool>) -> Result<Option<bool>, RestoreError> {
+        let call = restore_calls::unfinished(object.subject(), object.key(), set);
+        match self.server.send(call) {
+            Err(RestoreError::Refused(why)) if why.contains("unknown variant") => Ok(None),
+            result => result.map(Some),
+        }
     }
 
     /// Removes the marks. From then on, the objects keep their settings like any other.
@@ -79,6 +87,13 @@ impl<'a> Recreated<'a> {
         }
         Ok(())
     }
+}
+
+fn old_server() -> RestoreError {
+    failed(
+        "the running server is older than this command, and cannot recreate an account, alias or \
+         domain for it: upgrade and restart the server, or use the `mailrook` of its version",
+    )
 }
 
 impl Object<'_> {

@@ -103,26 +103,55 @@ fn relay(listener: UnixListener, server: &Path, seen: &mut HashSet<Vec<u8>>) {
     }
 }
 
-/// Repeats a command until it succeeds, interrupting it once after each of its steps. Calls `check`
-/// after each interruption, and returns their number.
-fn interrupt_each_step(node: &Node, line: &str, check: &dyn Fn()) -> usize {
+/// Relays requests, but renames the step that version 0.3.0 lacks, so that the server rejects it.
+fn relay_without_marks(listener: UnixListener, server: &Path) {
+    loop {
+        let (mut client, _) = listener.accept().unwrap();
+        let request = String::from_utf8_lossy(&read_http(&client)).into_owned();
+        if request.is_empty() {
+            return;
+        }
+        assert!(!request.contains("restoring-"), "the transfer has begun");
+        let request = request.replace("\"unfinished\"", "\"unheard-of\"");
+        let mut upstream = UnixStream::connect(server).unwrap();
+        upstream.write_all(request.as_bytes()).unwrap();
+        client.write_all(&read_http(&upstream)).unwrap();
+    }
+}
+
+/// Runs a command whose requests pass through `relay`.
+fn run_relayed(
+    node: &Node,
+    line: &str,
+    relay: impl FnOnce(UnixListener, &Path) + Send,
+) -> (i32, String, String) {
     let server = node.config().with_extension("").join("admin.sock");
     let [socket, config] = ["sock", "relay"].map(|end| node.config().with_extension(end));
     let text = fs::read_to_string(node.config()).unwrap();
     fs::write(&config, format!("{text}[admin]\nsocket = {socket:?}\n")).unwrap();
+    let listener = UnixListener::bind(&socket).unwrap();
+    let output = thread::scope(|scope| {
+        scope.spawn(|| relay(listener, &server));
+        let mut command = mailrook(&[]);
+        command.arg("--config").arg(&config).args(line.split(' '));
+        let output = command.stdin(Stdio::null()).output();
+        // Ends the relay, unless it has closed already.
+        let _ = UnixStream::connect(&socket);
+        output
+    });
+    fs::remove_file(&socket).unwrap();
+    outcome(&output.unwrap())
+}
+
+/// Repeats a command until it succeeds, interrupting it once after each of its steps. Calls `check`
+/// after each interruption, and returns their number.
+fn interrupt_each_step(node: &Node, line: &str, check: &dyn Fn()) -> usize {
     let mut seen = HashSet::new();
     loop {
-        let (listener, before) = (UnixListener::bind(&socket).unwrap(), seen.len());
-        let (code, printed, said) = thread::scope(|scope| {
-            scope.spawn(|| relay(listener, &server, &mut seen));
-            let mut command = mailrook(&[]);
-            command.arg("--config").arg(&config).args(line.split(' '));
-            let output = command.stdin(Stdio::null()).output();
-            // Ends the relay, unless it has closed already.
-            let _ = UnixStream::connect(&socket);
-            outcome(&output.unwrap())
+        let before = seen.len();
+        let (code, printed, said) = run_relayed(node, line, |listener, server| {
+            relay(listener, server, &mut seen)
         });
-        fs::remove_file(&socket).unwrap();
         if seen.len() == before {
             assert_eq!(code, 0, "{printed}{said}");
             return before;
@@ -240,6 +269,8 @@ fn shares_return_with_a_mailbox_or_account_but_not_to_successors() {
     assert!(comment.contains("payroll"), "{comment}");
 
     run(node, "account remove alice@example.test --yes");
+    let (code, _, said) = run_relayed(node, &restore, relay_without_marks);
+    assert!(code == 1 && said.contains("server is older"), "{said}");
     interrupt_each_step(node, &restore, &|| {});
     assert_eq!(shares(node), ["Staff:rob@example.test"]);
     assert_eq!(run(node, "alias list --json"), aliases);
