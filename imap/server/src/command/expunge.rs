@@ -16,7 +16,7 @@ use crate::{
 
 /// Messages per step. An expunge writes bitmaps, and at most reads a record per message, so that
 /// this costs no more than a step of MOVE.
-const STEP_MESSAGES: u32 = if cfg!(test) { 1_000 } else { 16_384 };
+pub(super) const STEP_MESSAGES: u32 = if cfg!(test) { 1_000 } else { 16_384 };
 
 pub(crate) async fn run(session: &mut ImapSession, uids: Option<&SequenceSet>) -> CommandResult {
     let selected = session.selected()?;

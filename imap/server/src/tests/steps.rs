@@ -103,3 +103,17 @@ async fn expunge_takes_steps_only_for_many_messages() {
             .await;
     }
 }
+
+#[tokio::test]
+async fn move_to_another_account_removes_in_steps() {
+    let (rig, mut client) = large_inbox().await;
+    let mut other = rig.logged_in_as("user2@example.test").await;
+    other
+        .play("C: b1 SETACL Archive user1 lrswite\nS: b1 OK ...")
+        .await;
+    let before = modseq(&rig, "INBOX").await;
+    client
+        .play("C: a1 MOVE 1:1001 \"Other Users/user2@example.test/Archive\"\nS~ a1 OK ...")
+        .await;
+    assert_eq!(modseq(&rig, "INBOX").await, before + 2);
+}

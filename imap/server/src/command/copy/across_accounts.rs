@@ -29,11 +29,13 @@ use tokio::time::Instant;
 use crate::{
     MailAccessContext,
     account::LoggedInAccount,
+    command::expunge::STEP_MESSAGES,
     command_result::{CommandError, MAILBOX_GONE, TaggedResponse},
     detail_pages::DetailPages,
     progress::Progress,
     session::SelectedMailbox,
     shared_mailboxes::{MailboxTarget, REMOVAL_RIGHTS, permitted_flags, require_rights},
+    uid_pages::uid_pages,
 };
 
 /// Maximum number of messages in a copy batch, whose details are read in one call.
@@ -184,9 +186,14 @@ impl CrossAccountCopier<'_> {
         to: &MailboxTarget,
     ) -> Result<Option<CopyResult>, CommandError> {
         let from = (self.selected.account, self.selected.id);
+        // After a removal that failed between its steps, a retry names only the remaining messages.
+        let is_rest_of = |all: &UidSet| {
+            all.len() > u64::from(STEP_MESSAGES)
+                && all.intersection(&self.selected.sequence_map.uids()) == *uids
+        };
         let is_same = |known: &&UnfinishedMove| {
             known.from == from
-                && known.uids == *uids
+                && (known.uids == *uids || is_rest_of(&known.uids))
                 && known.to.0 == to.owner
                 && known.since.elapsed() < UNFINISHED_KEPT
         };
@@ -265,22 +272,25 @@ impl CrossAccountCopier<'_> {
     /// Removes the originals. If another session has already removed some of them, their copies are
     /// kept: that user may have seen both and deleted the originals as duplicates.
     async fn remove_originals(&mut self, copied: &CopyResult) -> Result<ModSeq, CommandError> {
-        let removal = account_operation::remove(self.selected.id, copied.from.clone());
         let (store, owner) = (&*self.context.store, self.selected.account);
-        Ok(self.account.call(store, owner, removal).await?.modseq)
+        let mut modseq = copied.modseq;
+        for step in uid_pages(&copied.from, STEP_MESSAGES) {
+            let removal = account_operation::remove(self.selected.id, step);
+            modseq = self.account.call(store, owner, removal).await?.modseq;
+        }
+        Ok(modseq)
     }
 
     /// Removes redundant copies. On failure they are left in place, since a duplicate is better
     /// than a lost message.
     async fn remove_copies(&mut self, owner: AccountId, copied: &CopyResult, uids: UidSet) {
-        if uids.is_empty() {
-            return;
-        }
-        let mailbox = copied.mailbox;
-        let removal = account_operation::remove(mailbox, uids);
         let store = &*self.context.store;
-        if let Err(failure) = self.account.call(store, owner, removal).await {
-            tracing::warn!(?failure, "cannot remove redundant message copies");
+        for step in uid_pages(&uids, STEP_MESSAGES) {
+            let removal = account_operation::remove(copied.mailbox, step);
+            if let Err(failure) = self.account.call(store, owner, removal).await {
+                tracing::warn!(?failure, "cannot remove redundant message copies");
+                return;
+            }
         }
     }
 }
