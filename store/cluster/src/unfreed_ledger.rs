@@ -24,6 +24,16 @@ const ALLOWANCE_BYTES_MIN: u64 = 1 << 20;
 /// Uploads up to this size, such as drafts without attachments, have twice the allowance.
 const SMALL_UPLOAD_BYTES: u64 = 128 << 10;
 
+/// Highest [`Floor`]: room for several of the largest messages. Above it, an account is not blamed
+/// for the growth of others.
+const FLOOR_BYTES_MAX: u64 = 256 << 20;
+
+/// Time after an account was last limited at which its [`Floor`] is forgotten.
+const FLOOR_MS: i64 = 24 * 3_600_000;
+
+/// Retry time for an account at its [`Floor`]. The time of reclamation is unknown.
+const FLOOR_DELAY: Duration = Duration::from_secs(3_600);
+
 /// Expunged mail of one account that is not yet freed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnfreedMail {
@@ -43,6 +53,16 @@ pub struct UnfreedMail {
 #[derive(Default)]
 pub(crate) struct UnfreedLedger {
     accounts: Mutex<BTreeMap<(ShardId, u64), Vec<Period>>>,
+    /// Locked after `accounts`.
+    floors: Mutex<BTreeMap<(ShardId, u64), Floor>>,
+}
+
+/// Headroom that an account must leave after it has exceeded its allowance. Expired mail may stay
+/// in the Raft log and in blob files, so hourly allowances would otherwise add up to a full disk.
+#[derive(Default)]
+struct Floor {
+    bytes: u64,
+    expires_ms: i64,
 }
 
 /// Charges with similar expiry times. An account's periods are in the order of their creation.
@@ -92,31 +112,66 @@ impl UnfreedLedger {
         headroom: u64,
         now_ms: i64,
     ) -> Option<Duration> {
-        let mut accounts = self.accounts.lock();
-        let periods = accounts.get_mut(&(shard, account.0))?;
-        drop_expired(periods, now_ms);
+        let key = (shard, account.0);
         let factor = if bytes <= SMALL_UPLOAD_BYTES { 2 } else { 1 };
-        let allowed = factor * allowance(headroom);
+        if let Some(delay) = self.churn_delay(key, factor * allowance(headroom), now_ms) {
+            self.raise_floor(key, headroom, now_ms);
+            return Some(delay);
+        }
+        let mut floors = self.floors.lock();
+        let floor = floors.get_mut(&key)?;
+        // Once in the log, and once in the tables.
+        let left = headroom.saturating_sub(bytes.saturating_mul(2));
+        if floor.expires_ms <= now_ms || left >= floor.bytes / factor {
+            return None;
+        }
+        floor.expires_ms = now_ms.saturating_add(FLOOR_MS);
+        Some(FLOOR_DELAY)
+    }
+
+    /// True if an account of the shard was limited, and the headroom has shrunk towards its floor.
+    pub(crate) fn is_near_floor(&self, shard: ShardId, headroom: u64) -> bool {
+        let floors = self.floors.lock();
+        let mut of_shard = floors.range((shard, 0)..=(shard, u64::MAX));
+        of_shard.any(|(_, floor)| headroom / 2 < floor.bytes)
+    }
+
+    fn raise_floor(&self, key: (ShardId, u64), headroom: u64, now_ms: i64) {
+        let mut floors = self.floors.lock();
+        let floor = floors.entry(key).or_default();
+        floor.bytes = (headroom / 2).clamp(floor.bytes, FLOOR_BYTES_MAX);
+        floor.expires_ms = now_ms.saturating_add(FLOOR_MS);
+    }
+
+    fn churn_delay(&self, key: (ShardId, u64), allowed: u64, now_ms: i64) -> Option<Duration> {
+        let mut accounts = self.accounts.lock();
+        let periods = accounts.get_mut(&key)?;
+        drop_expired(periods, now_ms);
         let last_excess = (0..periods.len())
             .take_while(|from| churn(&periods[*from..]) > allowed)
             .last()?;
         Some(time_until(periods[last_excess].last_expiry_ms, now_ms))
     }
 
-    /// Lists the accounts of a shard that have unfreed mail, and forgets expired charges.
+    /// Lists the accounts of a shard that have unfreed mail, and updates charges and floors.
     pub(crate) fn list(&self, shard: ShardId, headroom: u64, now_ms: i64) -> Vec<UnfreedMail> {
         let mut accounts = self.accounts.lock();
+        (self.floors.lock()).retain(|_, floor| floor.expires_ms > now_ms);
         let (mut listed, mut idle) = (Vec::new(), Vec::new());
         for (key, periods) in accounts.range_mut((shard, 0)..=(shard, u64::MAX)) {
             drop_expired(periods, now_ms);
             if periods.is_empty() {
                 idle.push(*key);
             } else if let Some(last) = periods.iter().rfind(|period| period.released > 0) {
+                let is_limited = churn(periods) > allowance(headroom);
+                if is_limited {
+                    self.raise_floor(*key, headroom, now_ms);
+                }
                 listed.push(UnfreedMail {
                     account: AccountId(key.1),
                     bytes: periods.iter().map(|period| period.released).sum(),
                     expires_in: time_until(last.released_expiry_ms, now_ms),
-                    is_limited: churn(periods) > allowance(headroom),
+                    is_limited,
                 });
             }
         }
@@ -210,6 +265,30 @@ mod tests {
                 }
                 assert!(headroom > 40 * MB, "{accounts} x {bytes}: {headroom}");
             }
+        }
+    }
+
+    #[test]
+    fn week_long_loop_leaves_space_although_nothing_is_reclaimed() {
+        for bytes in [100_000, MB, 9 * MB] {
+            let (ledger, mut headroom) = (UnfreedLedger::default(), 200 * MB);
+            let is_allowed = |account, headroom, now_ms| {
+                ledger
+                    .upload_delay(SHARD, AccountId(account), bytes, headroom, now_ms)
+                    .is_none()
+            };
+            let end_ms = 7 * 24 * HOUR_MS;
+            for now_ms in (0..end_ms).step_by(10_000) {
+                if is_allowed(1, headroom, now_ms) {
+                    save_and_expunge(&ledger, charge(1, bytes, now_ms));
+                    headroom = headroom.saturating_sub(2 * bytes);
+                }
+            }
+            assert!(headroom > 15 * MB, "{bytes}: {headroom}");
+            assert!(ledger.is_near_floor(SHARD, headroom));
+            assert!(is_allowed(2, headroom, end_ms));
+            assert!(is_allowed(1, 200 * MB, end_ms));
+            assert!(is_allowed(1, headroom, end_ms + FLOOR_MS));
         }
     }
 

@@ -78,6 +78,7 @@ struct State {
     shard: Mutex<MemoryStore>,
     meta: Mutex<MemoryStore>,
     loses_answers: AtomicBool,
+    limits_uploads: AtomicBool,
     loses_notices: AtomicBool,
     locks_maildrops: AtomicBool,
     has_queue: AtomicBool,
@@ -97,6 +98,7 @@ impl Default for MemoryCluster {
             shard: Mutex::default(),
             meta: Mutex::default(),
             loses_answers: AtomicBool::new(false),
+            limits_uploads: AtomicBool::new(false),
             loses_notices: AtomicBool::new(false),
             locks_maildrops: AtomicBool::new(true),
             has_queue: AtomicBool::new(true),
@@ -161,6 +163,11 @@ impl MemoryCluster {
     /// process died there. Each shard command has two steps: its request and its reply.
     pub fn disconnect_at(&self, step: u32) {
         self.1.steps_left.store(step, Ordering::SeqCst);
+    }
+
+    /// Sets whether [`Mailstore::check_upload`] refuses.
+    pub fn set_limits_uploads(&self, limits: bool) {
+        self.0.limits_uploads.store(limits, Ordering::SeqCst);
     }
 
     /// Sets whether replies to mail changes are dropped. If so, the changes are executed, but the
@@ -691,6 +698,14 @@ impl Mailstore for MemoryCluster {
         let read =
             |(hash, range): (_, Range<u32>)| self.body_now(hash, range.start, range.end).ok();
         Some(futures::future::ready(ranges.into_iter().map_while(read).collect()).boxed())
+    }
+
+    fn check_upload(&self, _: AccountId, _: u64) -> StoreFuture<'_, Result<(), CommandRefusal>> {
+        let checked = match self.0.limits_uploads.load(Ordering::SeqCst) {
+            true => Err(CommandRefusal::Limit("uploads are limited".to_owned())),
+            false => Ok(()),
+        };
+        futures::future::ok(checked).boxed()
     }
 
     fn memory_pool(&self) -> &MemoryPool {

@@ -40,6 +40,12 @@ impl NodeInner {
             .list(shard, self.headroom(), self.clock.now_ms())
     }
 
+    /// True if an account's uploads depend on reclaiming the shard's garbage.
+    pub(super) fn limits_uploads(&self, shard: ShardId) -> bool {
+        self.unfreed_mail(shard).iter().any(|mail| mail.is_limited)
+            || self.reserve.unfreed.is_near_floor(shard, self.headroom())
+    }
+
     fn headroom(&self) -> u64 {
         self.reserve
             .free_bytes()

@@ -191,11 +191,7 @@ impl<'a> GarbageCollector<'a> {
         }
         let is_full = inner.reserve.is_full();
         // An account at its upload limit gets a new allowance every hour, so reclaim the last one.
-        let is_short = is_full
-            || inner
-                .unfreed_mail(group.shard())
-                .iter()
-                .any(|mail| mail.is_limited);
+        let is_short = is_full || inner.limits_uploads(group.shard());
         // A replica that is catching up shares its files with the staging store, so rewriting them
         // would double their size.
         if !is_full && forced_index.is_none() && group.catch_up_status().is_some() {

@@ -452,3 +452,32 @@ async fn import_converts_line_endings_and_encodes_binary_parts() {
         assert_eq!(email[field], encoding);
     }
 }
+
+#[tokio::test]
+async fn upload_limit_refuses_creations_and_files() {
+    use mailrook_store_api::{StoreError, UploadError, UploadedFiles, budget::MemoryPool};
+
+    let rig = Rig::new().await;
+    rig.upload("Um", MESSAGE.as_bytes());
+    rig.store.set_limits_uploads(true);
+    let drafts = rig.mailbox("Drafts").await;
+    let mailboxes = json!({drafts: true});
+    let set = json!({"create": {"k": {"mailboxIds": mailboxes, "subject": "x"}}});
+    let import = json!({"emails": {"k": {"mailboxIds": mailboxes, "blobId": "Um"}}});
+    for (method, arguments) in [("Email/set", set), ("Email/import", import)] {
+        let response = rig.call(method, arguments).await.unwrap();
+        assert_eq!(response["notCreated"]["k"]["type"], "overQuota", "{method}");
+    }
+    assert!(rig.query(json!({})).await.is_empty());
+
+    let store = || std::sync::Arc::new(rig.store.clone());
+    let files = UploadedFiles::new(store(), MemoryPool::default(), 100).limited_by(store());
+    let content = futures::stream::empty::<Result<bytes::Bytes, String>>();
+    let stored = files
+        .store(mailrook_types::AccountId(1), None, content)
+        .await;
+    assert!(matches!(
+        stored,
+        Err(UploadError::Store(StoreError::Full(_)))
+    ));
+}
