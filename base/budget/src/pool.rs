@@ -16,8 +16,12 @@ use crate::{
 /// Size of a pool until it is configured.
 const TOTAL_DEFAULT: u64 = 2 << 30;
 
+/// The staging area adds a quarter to the pool: about one message of the maximum size.
+const STAGING_DIVISOR: u64 = 4;
+
 /// Time without any progress in the pool after which a waiting request is refused: longer than a
-/// failover, and shorter than clients' timeouts.
+/// failover, and shorter than clients' timeouts. An upload makes progress with each MiB, because a
+/// slower one would outlast those timeouts.
 pub(crate) const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Interval at which a waiting request looks for uploads to evict.
@@ -25,7 +29,11 @@ const EVICTION_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Memory for the messages in flight on one node. Clones share it.
 #[derive(Clone)]
-pub struct MemoryPool(Arc<Mutex<Ledger>>);
+pub struct MemoryPool {
+    ledger: Arc<Mutex<Ledger>>,
+    /// See [`MemoryPool::stage`].
+    staging: Arc<Mutex<Ledger>>,
+}
 
 /// Memory that is reserved until this is dropped.
 pub struct Reservation {
@@ -42,9 +50,13 @@ pub struct OutOfMemory;
 impl MemoryPool {
     /// Creates a pool of `total` bytes.
     pub fn new(total: u64) -> MemoryPool {
-        let pool = MemoryPool(Arc::default());
+        let pool = MemoryPool {
+            ledger: Arc::default(),
+            staging: Arc::default(),
+        };
         for memory_use in MemoryUse::ALL {
             pool.set_cap(memory_use, u64::MAX);
+            pool.staging.lock().set_cap(memory_use, u64::MAX);
         }
         pool.set_total(total);
         pool
@@ -52,7 +64,8 @@ impl MemoryPool {
 
     /// Sets the size in bytes, at startup.
     pub fn set_total(&self, total: u64) {
-        self.0.lock().total.limit = total;
+        self.ledger.lock().total.limit = total;
+        self.staging.lock().total.limit = total / STAGING_DIVISOR;
         // These may keep their memory for long, and cannot be evicted.
         self.set_cap(MemoryUse::Search, total / 2);
         self.set_cap(MemoryUse::ReadAhead, total / 2);
@@ -60,7 +73,7 @@ impl MemoryPool {
 
     /// Limits one use to `bytes`, at startup. A cap is partitioned like the pool.
     pub fn set_cap(&self, memory_use: MemoryUse, bytes: u64) {
-        self.0.lock().set_cap(memory_use, bytes);
+        self.ledger.lock().set_cap(memory_use, bytes);
     }
 
     /// Waits for `bytes`. A request that is too large for the pool runs alone. While it holds the
@@ -78,6 +91,30 @@ impl MemoryPool {
         let demand = Demand::exactly(bytes);
         reservation.grow(demand, PROGRESS_TIMEOUT).await?;
         Ok(reservation)
+    }
+
+    /// Waits for `bytes` in the staging area, which has its own limit. The caller must hold no bulk
+    /// or staging memory, but may then wait for the pool. That order excludes a deadlock.
+    ///
+    /// # Errors
+    /// Fails if the staging area makes no progress for 30 seconds.
+    pub async fn stage(
+        &self,
+        memory_use: MemoryUse,
+        owner: MemoryOwner,
+        bytes: u64,
+    ) -> Result<Reservation, OutOfMemory> {
+        let area = MemoryPool {
+            ledger: Arc::clone(&self.staging),
+            staging: Arc::clone(&self.staging),
+        };
+        let staged = area.reserve(memory_use, owner, bytes).await;
+        if staged.is_err() {
+            // Only the pool's refusals are reported.
+            let refused = self.open(memory_use, owner);
+            refused.ledger().refuse(refused.id);
+        }
+        staged
     }
 
     /// Like [`MemoryPool::reserve`], but returns `None` instead of waiting.
@@ -106,19 +143,19 @@ impl MemoryPool {
     /// owner's share count only against that owner's further requests.
     pub fn charge(&self, memory_use: MemoryUse, owner: MemoryOwner, bytes: u64) -> Reservation {
         let reservation = self.open(memory_use, owner);
-        self.0.lock().charge_allocated(reservation.id, bytes);
+        self.ledger.lock().charge_allocated(reservation.id, bytes);
         reservation
     }
 
     /// Returns a snapshot of the pool's use.
     pub fn usage(&self) -> PoolUsage {
-        self.0.lock().usage()
+        self.ledger.lock().usage()
     }
 
     pub(crate) fn open(&self, memory_use: MemoryUse, owner: MemoryOwner) -> Reservation {
         Reservation {
             pool: self.clone(),
-            id: self.0.lock().open(memory_use, owner),
+            id: self.ledger.lock().open(memory_use, owner),
             waited: Duration::ZERO,
         }
     }
@@ -137,7 +174,7 @@ impl Reservation {
     }
 
     pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.pool.0.lock()
+        self.pool.ledger.lock()
     }
 
     pub(crate) async fn grow(

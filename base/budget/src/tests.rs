@@ -210,6 +210,28 @@ async fn waiter_is_refused_when_the_pool_makes_no_progress() {
     );
 }
 
+#[tokio::test(start_paused = true)]
+async fn waiter_is_deferred_behind_less_than_a_mib_in_30_seconds() {
+    for (pause, is_served) in [(SECOND, true), (2 * SECOND, false)] {
+        let pool = MemoryPool::new(TOTAL);
+        let steady = start(&pool, [Client::new(1, SIZE_MAX).slow(3_650_000, pause)]);
+        sleep(SECOND).await;
+        let waiter = start(&pool, [Client::new(2, SIZE_MAX)]);
+        assert_eq!(waiter.join_all().await, [is_served]);
+        assert_eq!(steady.join_all().await, [true]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn staged_copy_blocks_only_other_large_copies() {
+    let pool = MemoryPool::new(TOTAL);
+    let _staged = pool.stage(Jmap, Account(1), SIZE_MAX).await.unwrap();
+    assert!(pool.reserve(Smtp, Account(1), TOTAL).await.is_ok());
+    assert!(pool.stage(Jmap, Account(2), 5_000).await.is_ok());
+    assert!(pool.stage(Jmap, Account(2), SIZE_MAX).await.is_err());
+    assert_eq!(refusals(&pool), 1);
+}
+
 #[test]
 fn oversized_response_blocks_only_its_owner() {
     let pool = MemoryPool::new(TOTAL);

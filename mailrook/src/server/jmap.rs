@@ -127,9 +127,9 @@ pub(super) fn router(
         logins,
         mailstore: Arc::clone(&store) as _,
         tables: store,
-        uploads,
+        uploads: uploads.clone(),
         shared_accounts: Arc::new(SharedMailAccounts(Arc::clone(&emails))),
-        blobs: Arc::new(EmailBlobs(emails)),
+        blobs: Arc::new(EmailBlobs(emails, UploadedBlobs(uploads))),
         capabilities,
         limits,
         memory_bytes_max,
@@ -246,11 +246,18 @@ impl UploadSource for WholeUploads {
 }
 
 /// Source of JMAP blobs: messages, their parts, uploaded files and Sieve scripts.
-struct EmailBlobs(Arc<MailMethods>);
+struct EmailBlobs(Arc<MailMethods>, UploadedBlobs);
 
 impl BlobSource for EmailBlobs {
     fn find<'a>(&'a self, account: AccountId, id: &'a Id) -> StoreFuture<'a, Option<BlobContent>> {
-        async move { Ok(self.0.find_blob(account, id).await?.map(blob_content)) }.boxed()
+        async move {
+            // Streamed, because the mail methods would hold the whole file during the download.
+            if let Some(file) = self.1.find(account, id).await? {
+                return Ok(Some(file));
+            }
+            Ok(self.0.find_blob(account, id).await?.map(blob_content))
+        }
+        .boxed()
     }
 
     fn find_shared<'a>(

@@ -52,6 +52,9 @@ const DEPTH_MAX: u32 = 3;
 /// Number of reports that are built at once. Each holds a copy of the message.
 const CONCURRENT_REPORTS_MAX: usize = 4;
 
+/// Size above which a message's reports are built one at a time. The memory pool omits them.
+const CONCURRENT_LEN_MAX: usize = 256 << 10;
+
 /// Message as it was received, before any filter or rule has changed it or its recipients.
 pub(crate) struct JournalEntry {
     index: Arc<JournalIndex>,
@@ -138,7 +141,11 @@ impl JournalEntry {
             begun: context.begun,
         };
         let mut confirmations = Vec::new();
-        for some in due.chunks(CONCURRENT_REPORTS_MAX) {
+        let at_once = match self.original.len() <= CONCURRENT_LEN_MAX {
+            true => CONCURRENT_REPORTS_MAX,
+            false => 1,
+        };
+        for some in due.chunks(at_once) {
             let mut queued = Vec::new();
             for report in some {
                 queued.push(enqueue(outgoing, &writer, report, transmission, hold));

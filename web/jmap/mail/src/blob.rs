@@ -88,6 +88,18 @@ impl MailAccount<'_> {
         Ok(pool.reserve(MemoryUse::Jmap, owner, peak).await?)
     }
 
+    /// Waits for the memory to read these blobs in turn, and to copy them into one. The caller may
+    /// store a file while it holds the result.
+    pub(crate) async fn stage_blobs(&self, ids: &[Id]) -> Result<Reservation, StoreError> {
+        let mut size = 0;
+        for id in ids {
+            size += self.blob_source_size(id).await?;
+        }
+        let pool = self.methods.store.memory_pool();
+        let owner = MemoryOwner::Account(self.uploader().0);
+        Ok(pool.stage(MemoryUse::Jmap, owner, 2 * size).await?)
+    }
+
     /// Returns the size of the file or message that contains a blob; 0 if there is none.
     pub(crate) async fn blob_source_size(&self, id: &Id) -> Result<u64, StoreError> {
         let size = match BlobId::parse(id).map(|id| id.source) {

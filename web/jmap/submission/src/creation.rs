@@ -8,6 +8,7 @@ use mailrook_jmap_mail::{read_range, store_set_error};
 use mailrook_smtp_server::DirectSubmission;
 use mailrook_store_api::{
     StoreError,
+    budget::{MemoryOwner, MemoryUse, Reservation},
     meta::LoginAccount,
     shard::{DeduplicationKey, EmailRecord},
     shared_state::{Codec, Table},
@@ -120,7 +121,7 @@ impl SubmissionMethods {
             .email(account, &email_id)
             .await
             .map_err(store_set_error)?;
-        let (email, message) = email.ok_or_else(|| unknown("emailId"))?;
+        let (email, message, _memory) = email.ok_or_else(|| unknown("emailId"))?;
         context.budget.spend(message.len())?;
 
         let now = Timestamp::now();
@@ -171,7 +172,7 @@ impl SubmissionMethods {
         &self,
         account: AccountId,
         id: &Id,
-    ) -> Result<Option<(EmailRecord, Bytes)>, StoreError> {
+    ) -> Result<Option<(EmailRecord, Bytes, Reservation)>, StoreError> {
         let Some(message) = MessageId::parse(id.as_str()) else {
             return Ok(None);
         };
@@ -183,7 +184,15 @@ impl SubmissionMethods {
         }) else {
             return Ok(None);
         };
+        // The SMTP session waits for the pool while this copy exists.
+        let (pool, owner) = (
+            self.mailstore.memory_pool(),
+            MemoryOwner::Account(account.0),
+        );
+        let memory = pool
+            .stage(MemoryUse::Jmap, owner, detail.body_size.into())
+            .await?;
         let text = read_range(&*self.mailstore, account, detail.hash, 0..detail.body_size).await?;
-        Ok(Some((email, text.into())))
+        Ok(Some((email, text.into(), memory)))
     }
 }

@@ -9,6 +9,7 @@ use mailrook_sasl::{FakeSaltKey, PasswordCache};
 use mailrook_smtp_server::{OutgoingMailDependencies, SmtpServerDependencies, SmtpServerSettings};
 use mailrook_store_api::{
     AppendRequest, DirectoryCalls, PreparedMessage,
+    budget::{MemoryOwner, MemoryUse},
     meta::{MetaCommand, NewAccount, meta_command},
     shard::MailboxRef,
 };
@@ -379,4 +380,20 @@ async fn identities_have_signatures_and_copies() {
     expected["mayDelete"] = json!(true);
     assert_eq!(answer[0][1]["list"], json!([expected]));
     assert_eq!(answer[0][1]["notFound"], json!(["none"]));
+}
+
+#[tokio::test]
+async fn submission_waits_for_staging_memory() {
+    let rig = Rig::new().await;
+    let identity = rig.get("Identity/get").await[0]["id"].clone();
+    let email = rig.draft("u@a.test", "u@a.test").await;
+    let pool = rig.methods.mailstore.memory_pool();
+    pool.set_total(400);
+    let held = pool.stage(MemoryUse::Jmap, MemoryOwner::Server, 400).await;
+    let set = json!({"create": {"s": {"identityId": identity, "emailId": email}}});
+    let mut call = Box::pin(rig.call("EmailSubmission/set", set));
+    let early = tokio::time::timeout(Duration::from_millis(200), &mut call).await;
+    assert!(early.is_err());
+    drop(held);
+    assert_eq!(call.await[0][1]["created"]["s"]["undoStatus"], "final");
 }

@@ -54,6 +54,8 @@ async fn copy_blob(
     budget: &ByteBudget,
 ) -> Result<Id, SetError> {
     budget.spend(0)?;
+    let memory = from.stage_blobs(std::slice::from_ref(id)).await;
+    let _memory = memory.map_err(store_set_error)?;
     let blob = from.find_blob(id).await.map_err(store_set_error)?;
     let blob = blob.ok_or_else(|| SetError::from(SetErrorType::NotFound))?;
     let size = blob.size().and_then(|size| usize::try_from(size).ok());

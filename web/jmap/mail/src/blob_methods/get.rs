@@ -100,6 +100,8 @@ pub(super) async fn get(
     let mut not_found: Vec<Value> = unknown.iter().map(|id| json!(id)).collect();
     for id in ids {
         context.budget.spend(0)?;
+        let memory = account.stage_blobs(std::slice::from_ref(&id)).await;
+        let _memory = memory.map_err(store_error)?;
         let blob = account.find_blob(&id).await.map_err(store_error)?;
         let Some(blob) = blob else {
             not_found.push(json!(id));

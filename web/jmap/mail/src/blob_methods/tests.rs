@@ -1,5 +1,7 @@
 //! Examples of RFC 9404 §4, and what they leave open.
 
+use futures::FutureExt;
+use mailrook_store_api::budget::{MemoryOwner, MemoryUse};
 use mailrook_types::SystemFlags;
 use serde_json::{Value, json};
 
@@ -152,4 +154,25 @@ async fn blobs_are_copied_to_other_accounts() {
     let foreign = json!({"fromAccountId": "a3", "accountId": "a1", "blobIds": []});
     let answer = rig.call("Blob/copy", foreign).await;
     assert_eq!(answer, Err("fromAccountNotFound".to_owned()));
+}
+
+#[tokio::test]
+async fn blob_methods_wait_for_staging_memory() {
+    let rig = Rig::new().await;
+    rig.upload("Ut", b"hello world");
+    let pool = rig.methods.store.memory_pool();
+    pool.set_total(400);
+    let upload = json!({"create": {"b": {"data": [{"blobId": "Ut"}]}}});
+    let copy = json!({"fromAccountId": "a1", "accountId": "a2", "blobIds": ["Ut"]});
+    for (method, arguments, result) in [
+        ("Blob/get", json!({"ids": ["Ut"]}), "list"),
+        ("Blob/upload", upload, "created"),
+        ("Blob/copy", copy, "copied"),
+    ] {
+        let held = pool.stage(MemoryUse::Jmap, MemoryOwner::Server, 400).await;
+        let mut call = Box::pin(rig.call(method, arguments));
+        assert!(call.as_mut().now_or_never().is_none(), "{method}");
+        drop(held);
+        assert!(!call.await.unwrap()[result].is_null(), "{method}");
+    }
 }

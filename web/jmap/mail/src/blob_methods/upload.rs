@@ -89,6 +89,13 @@ async fn store(
             "a blob can have at most {DATA_SOURCES_MAX} data sources"
         )));
     }
+    let blobs: Vec<Id> = (new.data.iter())
+        .filter_map(|source| context.resolve(source.blob.as_ref()?))
+        .collect();
+    if !blobs.is_empty() {
+        context.budget.spend(0)?;
+    }
+    let _memory = account.stage_blobs(&blobs).await.map_err(store_set_error)?;
     let mut file = Vec::new();
     for source in new.data {
         match source {
