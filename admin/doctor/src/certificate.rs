@@ -106,13 +106,20 @@ fn judge_name(notes: &mut FindingsBuilder, site: &SiteFacts, certificate: &EndEn
         return;
     }
     let names: Vec<&str> = certificate.valid_dns_names().collect();
+    let host = &site.hostname;
+    let found = match names.is_empty() {
+        true => format!(
+            "The certificate is not valid for {host}: it has no DNS name in subjectAltName, and \
+             most clients ignore the common name (CN)."
+        ),
+        false => format!(
+            "The certificate is valid for {}, but not for {host}.",
+            names.join(", ")
+        ),
+    };
     notes.add(
         Severity::Warning,
-        format!(
-            "The certificate is valid for {}, but not for {}.",
-            names.join(", "),
-            site.hostname
-        ),
+        found,
         format!(
             "Get a certificate that covers {} and every other host name that mail clients use.",
             site.hostname
@@ -193,5 +200,20 @@ mod tests {
         );
         test.site.chain.clear();
         assert_eq!(severities(&test.site, at(2026)), [Severity::Broken]);
+    }
+
+    #[test]
+    fn certificate_with_only_a_common_name_is_explained() {
+        let mut test = Test::new();
+        let key = rcgen::KeyPair::generate().unwrap();
+        let certificate = rcgen::CertificateParams::default()
+            .self_signed(&key)
+            .unwrap();
+        test.site.chain = vec![certificate.der().clone()];
+        let found = format!(
+            "{:?}",
+            judge(&test.site, Timestamp::from_secs(1_800_000_000))
+        );
+        assert!(found.contains("no DNS name in subjectAltName"), "{found}");
     }
 }

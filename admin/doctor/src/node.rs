@@ -149,7 +149,8 @@ fn judge_disk(notes: &mut FindingsBuilder, free: u64, reserve: u64) {
                 megabytes(free),
                 megabytes(reserve)
             ),
-            "Free up space, or enlarge the disk: see docs/guides/operations/disks.md.",
+            "Free up space, enlarge the disk, or lower store.disk_reserve and restart: see \
+             docs/guides/operations/disks.md.",
         );
     } else if free < reserve.saturating_mul(times) / of {
         notes.add(
@@ -159,7 +160,7 @@ fn judge_disk(notes: &mut FindingsBuilder, free: u64, reserve: u64) {
                 megabytes(free),
                 megabytes(reserve)
             ),
-            "Free up space, or enlarge the disk.",
+            "Free up space, enlarge the disk, or lower store.disk_reserve and restart.",
         );
     }
 }
@@ -302,7 +303,11 @@ fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
         if node.disk_full {
             let found = format!("The disk of the node {name} is full.");
             notes.subsystem(Subsystem::Disk, |notes| {
-                notes.add(Severity::Warning, found, "Free up space on that node.");
+                notes.add(
+                    Severity::Warning,
+                    found,
+                    "Free up space on that node, or lower its store.disk_reserve.",
+                );
             });
         }
         if let Some(ms) = node.clock_ahead_ms
@@ -410,6 +415,7 @@ mod tests {
         (status.ready, status.not_ready_because) =
             (false, vec!["shard 3 has no leader".to_owned()]);
         assert_eq!(found(&status), [Severity::Broken, Severity::Broken]);
+        assert!(format!("{:?}", judge(&status)).contains("lower store.disk_reserve"));
     }
 
     #[test]

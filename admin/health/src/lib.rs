@@ -47,7 +47,7 @@ pub use jobs::{add_job_metrics, job_problem};
 pub use latency::{add_latency_metrics, has_healthy_substitute, latency_problem};
 pub use leaderless::LeaderlessGroups;
 pub use logins::{LoginHealth, LoginSettings, missing_ldap_users, refused_ldap_users};
-pub use memory::{add_memory_metrics, memory_problems, node_memory};
+pub use memory::{EvictedAccounts, add_memory_metrics, memory_problems, node_memory};
 pub use observed_directory::ObservedDirectory;
 pub use overload::OverloadHealth;
 pub use overview::{LocalTopology, OverviewCache, StatusSource};

@@ -1,15 +1,51 @@
 //! Status, metrics and problems of the memory budget.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use mailrook_admin_api::{Finding, NodeMemory, Severity, Subsystem};
-use mailrook_budget::{MemoryUse, PoolUsage, UseUsage};
+use mailrook_budget::{MemoryOwner, MemoryUse, PoolUsage, UseUsage};
 use mailrook_config::{AutoSize, Config};
 use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_sizing::{LimitSource, MemoryLimit};
+use mailrook_store_api::{AccountDirectory, DirectoryCalls as _, meta::meta_query};
+use mailrook_types::{AccountId, Address};
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout_at};
+
+/// Timeout for looking up the addresses, well within that of a health report.
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Time for which a refusal remains a problem.
 const REFUSAL_REPORTED_FOR: Duration = Duration::from_secs(15 * 60);
+
+/// Addresses of the accounts whose uploads were recently evicted.
+#[derive(Default)]
+pub struct EvictedAccounts(Mutex<BTreeMap<MemoryOwner, Address>>);
+
+impl EvictedAccounts {
+    /// Looks up the accounts to be named.
+    pub async fn refresh(&self, pool: &PoolUsage, directory: &dyn AccountDirectory) {
+        let deadline = Instant::now() + LOOKUP_TIMEOUT;
+        let mut addresses = BTreeMap::new();
+        for usage in &pool.uses {
+            let Some(owner @ MemoryOwner::Account(id)) = evicted_owner(usage) else {
+                continue;
+            };
+            let lookup = directory.read(meta_query::account_by_id(AccountId(id)));
+            if let Ok(Ok(Some(record))) = timeout_at(deadline, lookup).await {
+                addresses.insert(owner, record.address);
+            }
+        }
+        *self.0.lock() = addresses;
+    }
+
+    fn name(&self, owner: MemoryOwner) -> String {
+        let addresses = self.0.lock();
+        addresses
+            .get(&owner)
+            .map_or_else(|| owner.to_string(), Address::to_string)
+    }
+}
 
 /// Describes this node's budget and its use.
 pub fn node_memory(config: &Config, pool: &PoolUsage, resident_bytes: Option<u64>) -> NodeMemory {
@@ -25,7 +61,11 @@ pub fn node_memory(config: &Config, pool: &PoolUsage, resident_bytes: Option<u64
 }
 
 /// Reports settings that need more memory than there is, and recent refusals for lack of memory.
-pub fn memory_problems(config: &Config, pool: &PoolUsage) -> Vec<Finding> {
+pub fn memory_problems(
+    config: &Config,
+    pool: &PoolUsage,
+    evicted: &EvictedAccounts,
+) -> Vec<Finding> {
     let oversized = config.memory_warning().map(|(found, remedy)| {
         Finding::new(
             Severity::Warning,
@@ -39,7 +79,7 @@ pub fn memory_problems(config: &Config, pool: &PoolUsage) -> Vec<Finding> {
     let refusals = pool
         .uses
         .iter()
-        .filter_map(|usage| refusal_problem(config, usage));
+        .filter_map(|usage| refusal_problem(config, usage, evicted));
     oversized.into_iter().chain(refusals).collect()
 }
 
@@ -101,7 +141,16 @@ fn budget_source(config: &Config) -> &'static str {
     }
 }
 
-fn refusal_problem(config: &Config, usage: &UseUsage) -> Option<Finding> {
+fn evicted_owner(usage: &UseUsage) -> Option<MemoryOwner> {
+    let (owner, age) = usage.last_eviction?;
+    (age < REFUSAL_REPORTED_FOR).then_some(owner)
+}
+
+fn refusal_problem(
+    config: &Config,
+    usage: &UseUsage,
+    evicted: &EvictedAccounts,
+) -> Option<Finding> {
     if usage.since_refusal? >= REFUSAL_REPORTED_FOR {
         return None;
     }
@@ -114,18 +163,24 @@ fn refusal_problem(config: &Config, usage: &UseUsage) -> Option<Finding> {
         // The client is served anyway.
         MemoryUse::ReadAhead => return None,
     };
-    let remedy = match (cap, config.memory.budget) {
+    let mut remedy = match (cap, config.memory.budget) {
         (Some((table, cap)), _) if cap < config.message_memory() => {
             format!("raise {table}.memory_max")
         }
         (_, AutoSize::Fixed(_)) => "raise memory.budget".to_owned(),
         (_, AutoSize::Auto) => "give the node more memory".to_owned(),
     };
-    let found = format!(
+    let mut found = format!(
         "{requests} were deferred for lack of memory in the last {} minutes ({} since startup).",
         REFUSAL_REPORTED_FOR.as_secs() / 60,
         usage.refusals
     );
+    if let Some(owner) = evicted_owner(usage) {
+        let name = evicted.name(owner);
+        found +=
+            &format!(" The last upload that was dropped for holding up others came from {name}.");
+        remedy = format!("check that client for stalled or parallel uploads. Otherwise {remedy}");
+    }
     let advice =
         format!("If this recurs, {remedy}, and restart: see docs/guides/operations/overload.md.");
     let finding = Finding::new(Severity::Warning, "node", &config.hostname, found);
@@ -154,10 +209,16 @@ mod tests {
                 waiting: 0,
                 refusals: u64::from(age.is_some()),
                 since_refusal: age,
+                last_eviction: age
+                    .filter(|_| memory_use == MemoryUse::Imap)
+                    .map(|age| (MemoryOwner::Account(7), age)),
             }],
             top_owners: Vec::new(),
         };
-        memory_problems(&config, &pool)
+        let evicted = EvictedAccounts::default();
+        let address = Address::parse("a@m.test").unwrap();
+        evicted.0.lock().insert(MemoryOwner::Account(7), address);
+        memory_problems(&config, &pool, &evicted)
     }
 
     #[test]
@@ -183,5 +244,12 @@ mod tests {
     fn size_limit_beyond_the_budget_is_a_problem() {
         let problem = problems("smtp.message_size_max = \"1GB\"", MemoryUse::Smtp, None).remove(0);
         assert!(problem.advice.unwrap().contains("smtp.message_size_max"));
+    }
+
+    #[test]
+    fn owner_of_an_evicted_upload_is_named() {
+        let problem = problems("", MemoryUse::Imap, Some(Duration::ZERO)).remove(0);
+        assert!(problem.found.ends_with("came from a@m.test."));
+        assert!(problem.advice.unwrap().contains("check that client"));
     }
 }

@@ -53,6 +53,9 @@ impl UnfreedMailHealth {
                 Some(address) => address.to_string(),
                 None => format!("account {}", mail.account),
             };
+            if mail.bytes == 0 {
+                return format!("{name} (uploads limited until space is freed)");
+            }
             let limited = if mail.is_limited && !is_disk_full {
                 ", over its upload limit"
             } else {
@@ -72,11 +75,13 @@ impl UnfreedMailHealth {
                  not affected. `mailrook cluster erase-deleted` frees the space sooner.",
             ),
         };
-        let found = format!(
-            "Expunged mail still takes up to {} MB of the disk, and expires {expiry}. Accounts: {}.",
-            total_bytes(&unfreed).div_ceil(MB),
-            accounts.join(", ")
-        );
+        let amount = match total_bytes(&unfreed).div_ceil(MB) {
+            0 => "The disk is still short of space after expunged mail expired".to_owned(),
+            mb => {
+                format!("Expunged mail still takes up to {mb} MB of the disk, and expires {expiry}")
+            }
+        };
+        let found = format!("{amount}. Accounts: {}.", accounts.join(", "));
         let finding = Finding::new(Severity::Warning, "node", host, found);
         Some(finding.with_advice(advice).in_subsystem(Subsystem::Disk))
     }
@@ -84,6 +89,8 @@ impl UnfreedMailHealth {
 
 /// Sorts limited accounts first, then by size. Returns nothing if there is no problem.
 fn reportable(mut unfreed: Vec<UnfreedMail>, is_disk_full: bool) -> Vec<UnfreedMail> {
+    // A full disk refuses the uploads of all accounts.
+    unfreed.retain(|mail| mail.bytes > 0 || !is_disk_full);
     let fills_disk = is_disk_full && total_bytes(&unfreed) >= MB;
     if !fills_disk && !unfreed.iter().any(|mail| mail.is_limited) {
         return Vec::new();
@@ -123,5 +130,23 @@ mod tests {
              Accounts: a@m.test (36 MB, over its upload limit)."
         );
         assert!(found(false, true).unwrap().ends_with("a@m.test (36 MB)."));
+    }
+
+    #[test]
+    fn account_at_its_floor_is_named() {
+        let mail = UnfreedMail {
+            account: AccountId(7),
+            bytes: 0,
+            expires_in: Duration::ZERO,
+            is_limited: true,
+        };
+        let (health, host) = (
+            UnfreedMailHealth::default(),
+            Domain::parse("m.test").unwrap(),
+        );
+        let finding = health.problem(&host, vec![mail.clone()], false).unwrap();
+        assert!(finding.found.contains("7 (uploads limited until"));
+        assert!(finding.advice.unwrap().contains("erase-deleted"));
+        assert_eq!(health.problem(&host, vec![mail], true), None);
     }
 }

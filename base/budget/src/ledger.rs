@@ -7,8 +7,10 @@ use std::{
     cmp::Reverse,
     collections::{BTreeMap, HashMap},
     sync::Arc,
+    time::Duration,
 };
 
+use mailrook_pacing::LogLimiter;
 use tokio::{sync::oneshot, time::Instant};
 
 pub(crate) use self::eviction::Evictable;
@@ -20,6 +22,8 @@ use crate::{
 
 /// Number of owners in a report.
 const TOP_OWNERS: usize = 5;
+
+static REFUSAL_LOG: LogLimiter = LogLimiter::new(10, Duration::from_secs(60));
 
 /// Identity of a request. Older requests have lower numbers.
 pub(crate) type RequestId = u64;
@@ -43,6 +47,7 @@ struct UseLedger {
     partitions: Partitions,
     refusals: u64,
     last_refusal: Option<Instant>,
+    last_eviction: Option<(MemoryOwner, Instant)>,
 }
 
 /// Memory that a request asks for.
@@ -172,12 +177,32 @@ impl Ledger {
 
     /// Fails a request for good, and frees its memory.
     pub(crate) fn refuse(&mut self, id: RequestId) {
+        self.fail(id, "no memory became free");
+    }
+
+    fn evict(&mut self, id: RequestId) {
+        let request = &self.requests[&id];
+        self.uses[request.memory_use as usize].last_eviction =
+            Some((request.owner, Instant::now()));
+        self.fail(id, "its upload held up others");
+    }
+
+    fn fail(&mut self, id: RequestId, reason: &str) {
         let request = self.request_mut(id);
         if std::mem::replace(&mut request.is_refused, true) {
             return;
         }
         if let Some(upload) = request.upload.take() {
             upload.evict();
+        }
+        if let Some(suppressed) = REFUSAL_LOG.try_take(Instant::now().into_std()) {
+            tracing::warn!(
+                owner = request.owner.to_string(),
+                memory_use = request.memory_use.name(),
+                reason,
+                suppressed,
+                "a request was deferred for lack of memory"
+            );
         }
         let index = request.memory_use as usize;
         self.uses[index].refusals += 1;
@@ -203,6 +228,9 @@ impl Ledger {
                 waiting: self.waiters.keys().filter(has_use).count() as u64,
                 refusals: of_use.refusals,
                 since_refusal: of_use.last_refusal.map(|at| at.elapsed()),
+                last_eviction: of_use
+                    .last_eviction
+                    .map(|(owner, at)| (owner, at.elapsed())),
             }
         });
         PoolUsage {

@@ -120,6 +120,16 @@ async fn concurrent_large_uploads_all_finish() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn usage_names_the_owner_of_an_evicted_upload() {
+    let pool = MemoryPool::new(TOTAL);
+    let _stalled = start(&pool, [Client::new(1, SIZE_MAX).slow(4_500_000, HOUR)]);
+    sleep(SECOND).await;
+    Client::new(2, SIZE_MAX).upload_time(&pool).await;
+    let (owner, _) = pool.usage().uses[Smtp as usize].last_eviction.unwrap();
+    assert_eq!(owner, Account(1));
+}
+
+#[tokio::test(start_paused = true)]
 async fn stalled_uploads_do_not_hold_up_others() {
     let large = Client::new(1, 4_500_000);
     let of_many = |client: Client| (10..210).map(|owner| Client { owner, ..client }).collect();

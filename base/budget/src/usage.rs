@@ -1,6 +1,6 @@
 //! Uses and owners of memory, and the report on them.
 
-use std::{net::IpAddr, time::Duration};
+use std::{fmt, net::IpAddr, time::Duration};
 
 /// Purpose of a reservation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -54,6 +54,16 @@ pub enum MemoryOwner {
     Server,
 }
 
+impl fmt::Display for MemoryOwner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            MemoryOwner::Account(id) => write!(f, "account a{id}"),
+            MemoryOwner::Network(address) => write!(f, "{address}"),
+            MemoryOwner::Server => f.write_str("a local program"),
+        }
+    }
+}
+
 /// Snapshot of a pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PoolUsage {
@@ -82,4 +92,6 @@ pub struct UseUsage {
     pub refusals: u64,
     /// Time since the last refusal.
     pub since_refusal: Option<Duration>,
+    /// Owner of the last upload that was evicted, and the time since then.
+    pub last_eviction: Option<(MemoryOwner, Duration)>,
 }

@@ -12,6 +12,9 @@ use super::{
 
 const MIB: u64 = 1 << 20;
 
+/// Memory of the smallest supported node. Its default budget is the minimum of `memory.budget`.
+const NODE_BYTES_MIN: u64 = 512 * MIB;
+
 settings! {
     /// Memory of this node.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -38,6 +41,20 @@ pub(crate) fn message_share(budget: u64, size_max: ByteSize) -> ByteSize {
     ByteSize(MemoryShare::Messages.of(budget).max(needed))
 }
 
+/// Most memory for caches and buffers that leaves room for the rest of the process. It is above the
+/// default budget, because all caches are rarely full at once.
+fn tolerated(limit: MemoryLimit) -> u64 {
+    limit.bytes / 4 * 3
+}
+
+/// Largest size limit, in whole MB, that fits the share of `budget` for messages.
+fn fitting_size_max(budget: u64) -> u64 {
+    let sizes = (1..=1_000).map(|mb| mb * 1_000_000);
+    let fitting =
+        sizes.take_while(|size| pool_memory_min(*size) <= MemoryShare::Messages.of(budget));
+    fitting.last().unwrap_or(0)
+}
+
 impl Config {
     /// Size of the pool for messages in transit. It fits the largest message and each `memory_max`.
     pub fn message_memory(&self) -> ByteSize {
@@ -56,18 +73,19 @@ impl Config {
     fn memory_warning_under(&self, limit: MemoryLimit) -> Option<(String, String)> {
         let sizes = MemoryShare::ALL.iter().map(|share| self.size_of(*share));
         let total: u64 = sizes.sum();
-        // Above the default budget, because all caches are rarely full at once.
-        let tolerated = limit.bytes / 4 * 3;
+        let tolerated = tolerated(limit);
         let (bound, mut remedy) = match self.memory.budget {
-            AutoSize::Fixed(budget) if total > budget.0 && total <= limit.bytes => (
+            AutoSize::Fixed(budget) if total > budget.0 && total <= tolerated => (
                 format!("memory.budget = \"{budget}\""),
                 "raise memory.budget".to_owned(),
             ),
-            AutoSize::Fixed(_) if total <= limit.bytes => return None,
-            AutoSize::Auto if total <= tolerated => return None,
+            _ if total <= tolerated => return None,
             _ => (
                 format!("a node with {} MiB of memory", limit.bytes / MIB),
-                "give the node more memory".to_owned(),
+                format!(
+                    "give the node {} MiB of memory",
+                    self.memory_needed(limit) / MIB
+                ),
             ),
         };
         let keys = self.oversized_settings(limit);
@@ -77,6 +95,22 @@ impl Config {
         let total_mib = total.div_ceil(MIB);
         let found = format!("caches and buffers can take {total_mib} MiB, too much for {bound}");
         Some((found, remedy))
+    }
+
+    /// Memory that is enough for these settings, although an automatic budget grows with it.
+    fn memory_needed(&self, mut limit: MemoryLimit) -> u64 {
+        limit.bytes = NODE_BYTES_MIN;
+        loop {
+            let size = |share: &MemoryShare| match (self.size_of(*share), self.memory.budget) {
+                (bytes @ 1.., AutoSize::Auto) => bytes.max(share.of(limit.default_budget())),
+                (bytes, _) => bytes,
+            };
+            let total: u64 = MemoryShare::ALL.iter().map(size).sum();
+            if total <= tolerated(limit) {
+                return limit.bytes;
+            }
+            limit.bytes = (total.div_ceil(3) * 4).next_multiple_of(128 * MIB);
+        }
     }
 
     /// Size of a share under this configuration, in bytes.
@@ -95,48 +129,48 @@ impl Config {
         }
     }
 
-    /// Names the settings that take more than their share.
-    fn oversized_settings(&self, limit: MemoryLimit) -> Vec<&'static str> {
+    /// Names the settings that take more than their share, each with a value that fits.
+    fn oversized_settings(&self, mut limit: MemoryLimit) -> Vec<String> {
+        use MemoryShare::{BlockCache, Bodies, LogCache, WriteBuffers};
         let (smtp, imap, store) = (&self.smtp, &self.imap, &self.store);
         let budget = self.memory.budget_bytes();
-        let exceeds = |size: ByteSize, share: MemoryShare| size.0 > share.of(budget);
-        let for_smtp = message_share(budget, smtp.message_size_max);
-        let for_imap = message_share(budget, imap.append_size_max);
+        limit.bytes = limit.bytes.max(NODE_BYTES_MIN);
+        let fitting_budget = match budget > tolerated(limit) {
+            true => limit.default_budget(),
+            false => budget,
+        };
+        let size_max = fitting_size_max(fitting_budget);
+        let for_smtp = message_share(budget, smtp.message_size_max).0;
+        let for_imap = message_share(budget, imap.append_size_max).0;
         let settings = [
-            ("memory.budget", budget > limit.bytes),
-            (
-                "smtp.message_size_max",
-                exceeds(for_smtp, MemoryShare::Messages),
-            ),
-            (
-                "imap.append_size_max",
-                exceeds(for_imap, MemoryShare::Messages),
-            ),
-            ("smtp.memory_max", smtp.memory_max > for_smtp),
-            ("imap.memory_max", imap.memory_max > for_imap),
+            ("memory.budget", ByteSize(budget), fitting_budget),
+            ("smtp.message_size_max", smtp.message_size_max, size_max),
+            ("imap.append_size_max", imap.append_size_max, size_max),
+            ("smtp.memory_max", smtp.memory_max, for_smtp),
+            ("imap.memory_max", imap.memory_max, for_imap),
             (
                 "web.memory_max",
-                self.web.memory_max > for_smtp.max(for_imap),
+                self.web.memory_max,
+                for_smtp.max(for_imap),
             ),
-            (
-                "imap.body_cache",
-                exceeds(imap.body_cache, MemoryShare::Bodies),
-            ),
+            ("imap.body_cache", imap.body_cache, Bodies.of(budget)),
             (
                 "store.block_cache",
-                exceeds(store.block_cache, MemoryShare::BlockCache),
+                store.block_cache,
+                BlockCache.of(budget),
             ),
             (
                 "store.write_buffer",
-                exceeds(store.write_buffer, MemoryShare::WriteBuffers),
+                store.write_buffer,
+                WriteBuffers.of(budget),
             ),
-            (
-                "store.log_cache",
-                exceeds(store.log_cache, MemoryShare::LogCache),
-            ),
+            ("store.log_cache", store.log_cache, LogCache.of(budget)),
         ];
-        let oversized = settings.into_iter().filter(|(_, is_over)| *is_over);
-        oversized.map(|(key, _)| key).collect()
+        settings
+            .into_iter()
+            .filter(|(_, size, fitting)| size.0 > *fitting)
+            .map(|(key, _, fitting)| format!("{key} to {}", ByteSize(fitting)))
+            .collect()
     }
 }
 
@@ -178,7 +212,7 @@ mod tests {
             let (found, remedy) = config.memory_warning_under(limit(512)).unwrap();
             assert!(found.ends_with("a node with 512 MiB of memory"), "{found}");
             assert!(
-                remedy.ends_with(&format!("or lower {table}.{key}")),
+                remedy.ends_with(&format!("or lower {table}.{key} to 51MB")),
                 "{remedy}"
             );
             assert!(config.warnings().iter().any(|text| text.contains(key)));
@@ -191,16 +225,45 @@ mod tests {
         let config = node(512, tables);
         assert_eq!(config.store.block_cache.0, 64 * MIB);
         assert_eq!(config.message_memory().0, 200 * MIB);
-        let (_, remedy) = config.memory_warning_under(limit(512)).unwrap();
+        let (_, remedy) = config.memory_warning_under(limit(1024)).unwrap();
         assert_eq!(
             remedy,
-            "raise memory.budget, or lower web.memory_max, store.block_cache"
+            "raise memory.budget, or lower web.memory_max to 176MiB, store.block_cache to 8MiB"
         );
     }
 
     #[test]
     fn budget_above_the_limit_is_a_warning() {
         let (_, remedy) = node(4096, "").memory_warning_under(limit(512)).unwrap();
-        assert!(remedy.ends_with("or lower memory.budget"), "{remedy}");
+        assert!(
+            remedy.ends_with("or lower memory.budget to 320MiB"),
+            "{remedy}"
+        );
+    }
+
+    #[test]
+    fn budget_must_leave_room_for_the_process() {
+        let config = node(820, "");
+        assert_eq!(config.memory.budget_bytes(), 512 * MIB);
+        let (_, remedy) = config.memory_warning_under(limit(512)).unwrap();
+        assert_eq!(
+            remedy,
+            "give the node 768 MiB of memory, or lower memory.budget to 320MiB"
+        );
+        assert_eq!(config.memory_warning_under(limit(768)), None);
+    }
+
+    #[test]
+    fn undersized_node_is_told_the_minimum() {
+        let (_, remedy) = node(512, "").memory_warning_under(limit(256)).unwrap();
+        assert_eq!(remedy, "give the node 512 MiB of memory");
+    }
+
+    #[test]
+    fn example_in_an_error_is_a_valid_budget() {
+        for value in ["512", "\"512 megs\""] {
+            let error = parse(&format!("[memory]\nbudget = {value}")).unwrap_err();
+            assert!(error.contains("such as \"320MiB\""), "{error}");
+        }
     }
 }

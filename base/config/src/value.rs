@@ -107,13 +107,21 @@ const SIZE_UNITS: [(&str, u64); 9] = [
     ("B", 1),
 ];
 
-/// Short size units that are accepted on input but never printed. They are binary, as in Dovecot.
-const SHORT_SIZE_UNITS: [(&str, u64); 4] = [
+/// Short size units that are accepted on input but never printed. They are binary, as in Dovecot
+/// (`M`) and Kubernetes (`Mi`).
+const SHORT_SIZE_UNITS: [(&str, u64); 8] = [
+    ("Ti", 1 << 40),
+    ("Gi", 1 << 30),
+    ("Mi", 1 << 20),
+    ("Ki", 1 << 10),
     ("T", 1 << 40),
     ("G", 1 << 30),
     ("M", 1 << 20),
     ("K", 1 << 10),
 ];
+
+/// Examples in the error for a malformed size.
+const SIZE_EXAMPLES: &str = "\"50MB\" or \"64KiB\"";
 
 /// Alternative spellings accepted by [`choice`].
 const SYNONYMS: [(&str, &str); 4] = [
@@ -135,11 +143,8 @@ const TIME_UNITS: [(&str, u64); 6] = [
 impl ByteSize {
     /// Parses a size such as `50MB`, `1.5GiB` or `5G`, case-insensitively.
     pub fn parse(text: &str) -> Result<ByteSize, String> {
-        let wrong = || {
-            format!(
-                "{text:?} is not a size; use a number with a unit, such as \"50MB\" or \"64KiB\""
-            )
-        };
+        let wrong =
+            || format!("{text:?} is not a size; use a number with a unit, such as {SIZE_EXAMPLES}");
         let trimmed = text.trim();
         let number_len = trimmed.find(|c: char| !c.is_ascii_digit() && c != '.');
         let (number, unit) = trimmed.split_at(number_len.ok_or_else(wrong)?);
@@ -439,13 +444,19 @@ fn bounded_size(
     max: &'static str,
 ) -> Bounded<ByteSize> {
     Bounded::new(format!("{min} to {max}"), move |value| {
-        let size = parse(&string(value).map_err(|_| {
+        let bounds = ByteSize::parse(min)?..=ByteSize::parse(max)?;
+        let is_valid = |text: &str| ByteSize::parse(text).is_ok_and(|size| bounds.contains(&size));
+        let example = if is_valid("50MB") { "50MB" } else { min };
+        let text = string(value).map_err(|_| {
             format!(
-                "expected a quoted size such as \"50MB\", found {}",
+                "expected a quoted size such as {example:?}, found {}",
                 value.kind_name()
             )
-        })?)?;
-        let bounds = ByteSize::parse(min)?..=ByteSize::parse(max)?;
+        })?;
+        let size = parse(&text).map_err(|error| match is_valid("50MB") && is_valid("64KiB") {
+            true => error,
+            false => error.replace(SIZE_EXAMPLES, &format!("{example:?}")),
+        })?;
         if bounds.contains(&size) {
             Ok(size)
         } else {
@@ -547,6 +558,8 @@ mod tests {
         assert_eq!(ByteSize::parse("50 mb"), Ok(ByteSize(50_000_000)));
         for (text, bytes) in [
             ("5G", 5 << 30),
+            ("512Mi", 512 << 20),
+            ("1.5Gi", 3 << 29),
             ("500m", 500 << 20),
             ("1.5GB", 1_500_000_000),
             ("0.25 KiB", 256),

@@ -1,13 +1,15 @@
 //! Accounting of expunged mail that is still on the disk, and the upload limit that follows from it.
 //!
-//! Every replica records what it applies, so a new leader knows as much as the old one. Nothing is
-//! stored: after a restart, an account has a new allowance from the space that is then left.
+//! Every replica records what it applies, so a new leader knows as much as the old one.
+
+mod saved;
 
 use std::{collections::BTreeMap, time::Duration};
 
 use mailrook_kv::{SpaceChange, SpaceCharge};
 use mailrook_types::{AccountId, ShardId};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
 /// Charges that expire within this time of each other are merged, which bounds an account's periods.
 const PERIOD_MS: i64 = 5 * 60_000;
@@ -39,11 +41,11 @@ const FLOOR_DELAY: Duration = Duration::from_secs(3_600);
 pub struct UnfreedMail {
     /// Account that expunged it.
     pub account: AccountId,
-    /// Uncompressed size.
+    /// Uncompressed size; 0 if it has expired, but the account is still limited.
     pub bytes: u64,
     /// Time until all of it has expired.
     pub expires_in: Duration,
-    /// True if the account has exceeded its allowance on this node.
+    /// True if the account has exceeded its allowance on this node, or is held by its floor.
     pub is_limited: bool,
 }
 
@@ -52,6 +54,8 @@ pub struct UnfreedMail {
 /// `headroom` is the free space above the reserve, in bytes.
 #[derive(Default)]
 pub(crate) struct UnfreedLedger {
+    /// Log index of the last recorded change of each shard. Locked before `accounts`.
+    indexes: Mutex<BTreeMap<ShardId, u64>>,
     accounts: Mutex<BTreeMap<(ShardId, u64), Vec<Period>>>,
     /// Locked after `accounts`.
     floors: Mutex<BTreeMap<(ShardId, u64), Floor>>,
@@ -59,13 +63,28 @@ pub(crate) struct UnfreedLedger {
 
 /// Headroom that an account must leave after it has exceeded its allowance. Expired mail may stay
 /// in the Raft log and in blob files, so hourly allowances would otherwise add up to a full disk.
-#[derive(Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct Floor {
     bytes: u64,
     expires_ms: i64,
+    /// Size of the last upload that the floor refused.
+    refused_bytes: u64,
+}
+
+impl Floor {
+    fn refuses(&self, bytes: u64, headroom: u64) -> bool {
+        // Once in the log, and once in the tables.
+        headroom.saturating_sub(bytes.saturating_mul(2)) < self.bytes / allowance_factor(bytes)
+    }
+
+    /// True if it refuses all large uploads, or would refuse the last one again.
+    fn is_limiting(&self, headroom: u64) -> bool {
+        self.refuses(self.refused_bytes.max(SMALL_UPLOAD_BYTES + 1), headroom)
+    }
 }
 
 /// Charges with similar expiry times. An account's periods are in the order of their creation.
+#[derive(Clone, Serialize, Deserialize)]
 struct Period {
     first_expiry_ms: i64,
     last_expiry_ms: i64,
@@ -76,11 +95,20 @@ struct Period {
 }
 
 impl UnfreedLedger {
-    /// Records the effects of committed commands.
-    pub(crate) fn record(&self, shard: ShardId, changes: &[SpaceChange]) {
+    /// Records the effects of committed commands, of which the last has the log index `index`.
+    pub(crate) fn record_applied(&self, shard: ShardId, index: u64, changes: &[SpaceChange]) {
         if changes.is_empty() {
             return;
         }
+        let mut indexes = self.indexes.lock();
+        // A repaired replica applies entries again.
+        if indexes.get(&shard).is_none_or(|last| *last < index) {
+            indexes.insert(shard, index);
+            self.record(shard, changes);
+        }
+    }
+
+    fn record(&self, shard: ShardId, changes: &[SpaceChange]) {
         let mut accounts = self.accounts.lock();
         for change in changes {
             match change {
@@ -113,18 +141,17 @@ impl UnfreedLedger {
         now_ms: i64,
     ) -> Option<Duration> {
         let key = (shard, account.0);
-        let factor = if bytes <= SMALL_UPLOAD_BYTES { 2 } else { 1 };
+        let factor = allowance_factor(bytes);
         if let Some(delay) = self.churn_delay(key, factor * allowance(headroom), now_ms) {
             self.raise_floor(key, headroom, now_ms);
             return Some(delay);
         }
         let mut floors = self.floors.lock();
         let floor = floors.get_mut(&key)?;
-        // Once in the log, and once in the tables.
-        let left = headroom.saturating_sub(bytes.saturating_mul(2));
-        if floor.expires_ms <= now_ms || left >= floor.bytes / factor {
+        if floor.expires_ms <= now_ms || !floor.refuses(bytes, headroom) {
             return None;
         }
+        floor.refused_bytes = bytes;
         floor.expires_ms = now_ms.saturating_add(FLOOR_MS);
         Some(FLOOR_DELAY)
     }
@@ -153,7 +180,7 @@ impl UnfreedLedger {
         Some(time_until(periods[last_excess].last_expiry_ms, now_ms))
     }
 
-    /// Lists the accounts of a shard that have unfreed mail, and updates charges and floors.
+    /// Lists the accounts of a shard that have unfreed mail or are limited, and updates charges and floors.
     pub(crate) fn list(&self, shard: ShardId, headroom: u64, now_ms: i64) -> Vec<UnfreedMail> {
         let mut accounts = self.accounts.lock();
         (self.floors.lock()).retain(|_, floor| floor.expires_ms > now_ms);
@@ -177,6 +204,20 @@ impl UnfreedLedger {
         }
         for key in idle {
             accounts.remove(&key);
+        }
+        let floors = self.floors.lock();
+        let of_shard = floors.range((shard, 0)..=(shard, u64::MAX));
+        for (key, _) in of_shard.filter(|(_, floor)| floor.is_limiting(headroom)) {
+            let account = AccountId(key.1);
+            match listed.iter_mut().find(|mail| mail.account == account) {
+                Some(mail) => mail.is_limited = true,
+                None => listed.push(UnfreedMail {
+                    account,
+                    bytes: 0,
+                    expires_in: Duration::ZERO,
+                    is_limited: true,
+                }),
+            }
         }
         listed
     }
@@ -218,6 +259,10 @@ fn churn(periods: &[Period]) -> u64 {
 
 fn allowance(headroom: u64) -> u64 {
     (headroom / HEADROOM_DIVISOR).max(ALLOWANCE_BYTES_MIN)
+}
+
+fn allowance_factor(bytes: u64) -> u64 {
+    if bytes <= SMALL_UPLOAD_BYTES { 2 } else { 1 }
 }
 
 fn time_until(time_ms: i64, now_ms: i64) -> Duration {
@@ -286,6 +331,9 @@ mod tests {
             }
             assert!(headroom > 15 * MB, "{bytes}: {headroom}");
             assert!(ledger.is_near_floor(SHARD, headroom));
+            let listed = ledger.list(SHARD, headroom, end_ms);
+            assert_eq!((listed[0].bytes, listed[0].is_limited), (0, true));
+            assert_eq!(ledger.list(SHARD, 200 * MB, end_ms), []);
             assert!(is_allowed(2, headroom, end_ms));
             assert!(is_allowed(1, 200 * MB, end_ms));
             assert!(is_allowed(1, headroom, end_ms + FLOOR_MS));
@@ -307,7 +355,7 @@ mod tests {
             Some(Duration::from_secs(1_800))
         );
         assert_eq!(delay(MB, 200 * MB, HOUR_MS), None);
-        assert!(ledger.list(SHARD, 0, 2 * HOUR_MS).is_empty());
+        assert!(ledger.list(SHARD, 200 * MB, 2 * HOUR_MS).is_empty());
         assert!(ledger.accounts.lock().is_empty());
     }
 

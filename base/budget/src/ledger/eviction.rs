@@ -54,7 +54,7 @@ impl Ledger {
         let Some((&victim, _)) = victim else {
             return false;
         };
-        self.refuse(victim);
+        self.evict(victim);
         true
     }
 

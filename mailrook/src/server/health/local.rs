@@ -34,7 +34,13 @@ impl RunningServer {
         if let Some(store) = self.local_node() {
             let settings = LoginSettings::of(&self.config.read());
             let (checks, loads) = (&self.health_metrics, store.node.load());
+            let evicted = async {
+                if let Some(pool) = self.pool_usage() {
+                    checks.evicted.refresh(&pool, &store.looking).await;
+                }
+            };
             futures::join!(
+                evicted,
                 checks.logins.refresh(settings, &store.looking),
                 checks.overload.refresh(&loads, &store.looking),
                 checks.unfreed_mail.refresh(&store.node, &store.looking),
@@ -117,7 +123,11 @@ impl RunningServer {
         if let Some(pool) = self.pool_usage() {
             let config = self.config.read();
             status.memory = vec![node_memory(&config, &pool, process::resident_bytes())];
-            problems.extend(memory_problems(&config, &pool));
+            problems.extend(memory_problems(
+                &config,
+                &pool,
+                &self.health_metrics.evicted,
+            ));
         }
         let errors = self.log.errors.list();
         problems.extend(errors.iter().map(|error| logged_error_problem(host, error)));

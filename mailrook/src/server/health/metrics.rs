@@ -5,7 +5,8 @@ use std::time::Duration;
 use mailrook_account_sync::service::add_status_metrics;
 use mailrook_admin_api::{ClusterStatus, Finding, ServerStatus, Severity, Subsystem};
 use mailrook_health::{
-    HistoryHealth, LoginHealth, OverloadHealth, QueueOverviewCache, UnfreedMailHealth,
+    EvictedAccounts, HistoryHealth, LoginHealth, OverloadHealth, QueueOverviewCache,
+    UnfreedMailHealth,
 };
 use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_migrate_service::add_summary_metrics;
@@ -29,6 +30,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(6);
 pub struct HealthMetrics {
     last: Mutex<Option<(Instant, ServerStatus)>>,
     pub(super) queue: QueueOverviewCache,
+    pub(super) evicted: EvictedAccounts,
     pub(super) history: HistoryHealth,
     pub(super) logins: LoginHealth,
     pub(super) overload: OverloadHealth,

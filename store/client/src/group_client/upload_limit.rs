@@ -9,10 +9,11 @@ use std::{collections::BTreeMap, time::Duration};
 use bytes::Bytes;
 use mailrook_kv::{decode, encode};
 use mailrook_mailbox::CommandRefusal;
+use mailrook_pacing::LogLimiter;
 use mailrook_store_api::StoreError;
 use mailrook_types::{AccountId, ShardId};
 use parking_lot::Mutex;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::GroupClient;
 use crate::{
@@ -29,6 +30,8 @@ const CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Number of accounts at which all counts start again.
 const ACCOUNTS_MAX: usize = 10_000;
+
+static REFUSAL_LOG: LogLimiter = LogLimiter::new(10, Duration::from_secs(60));
 
 /// Bytes that each account has offered since the leader last allowed an upload.
 #[derive(Default)]
@@ -64,6 +67,15 @@ impl StoreClient {
             return Ok(Ok(()));
         };
         let minutes = delay.as_secs() / 60 + 1;
+        if let Some(suppressed) = REFUSAL_LOG.try_take(Instant::now().into_std()) {
+            tracing::warn!(
+                %account,
+                bytes,
+                retry_minutes = minutes,
+                suppressed,
+                "an upload was refused: the account's expunged mail takes too much disk space"
+            );
+        }
         Ok(Err(CommandRefusal::Limit(format!(
             "the server is short of disk space, and messages that this account recently saved and \
              deleted are not freed yet; try again in {minutes} min"

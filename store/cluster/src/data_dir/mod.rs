@@ -7,6 +7,7 @@
 //! witness         hard state file: the minimum that the log and state stores must contain; see `hard_state`
 //! clean-stop      exists only after a clean stop, when the hard state covers the whole log; see `clean_stop`
 //! disk-reserve    size of the automatic disk reserve, once it has grown; see `saved_reserve`
+//! unfreed-mail    disposable counts of expunged mail at the last clean stop; see `unfreed_ledger`
 //! log/            the log shared by all groups: raft-engine's files
 //! groups/SHARD/   one group's state: `current` names its RocksDB directory, `state-1/` is the first one
 //! quarantine/     data that was taken out of use, kept for an administrator; `removed-*` is being deleted

@@ -389,6 +389,7 @@ impl Node {
                 {
                     tracing::warn!(%error, "cannot record the clean shutdown");
                 }
+                inner.reserve.unfreed.save(inner.dir.root());
             }
             inner.dir.release();
         });

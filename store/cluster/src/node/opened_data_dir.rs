@@ -102,6 +102,10 @@ pub(super) fn open_data_dir(
     {
         damaged.insert(shard, BEHIND_LOG.into());
     }
+    let applied = states
+        .iter()
+        .map(|(shard, state)| (*shard, state.applied_index()));
+    reserve.unfreed.load(dir.root(), &applied.collect());
     states.extend(take_log_only(
         &mut damaged,
         &state_engine,

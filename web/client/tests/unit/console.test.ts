@@ -80,6 +80,7 @@ test("console: a shell reads a command line back as the same arguments", () => {
 
 test("console: sizes, durations and times follow the command line's syntax", () => {
   assert.deepEqual(["1.5GiB", "5g", "1.1 MB", "7B"].map(parseSize), [1.5 * 2 ** 30, 5 * 2 ** 30, 1_100_000, 7]);
+  assert.equal(parseSize("512Mi"), 512 * 2 ** 20);
   assert.deepEqual([0, 1536, 2 ** 30].map(formatSize), ["0 B", "1.5 KB", "1.1 GB"]);
   assert.deepEqual(["1h30m", "2w"].map(parseDuration), [5400, 1_209_600]);
   assert.deepEqual([0.25, 5400, 86_401].map(formatDuration), ["250ms", "1h 30m", "1d"]);

@@ -224,9 +224,11 @@ impl GroupStateMachine {
         let count = outcome.replies.len();
         self.replica_state
             .record_applied(&batch[count - 1].0.log_id);
-        self.reserve
-            .unfreed
-            .record(self.shard(), &outcome.space_changes);
+        self.reserve.unfreed.record_applied(
+            self.shard(),
+            batch[count - 1].0.log_id.index,
+            &outcome.space_changes,
+        );
         self.publish_changes(outcome.changed_keys);
         let time_each = outcome.time / count as u32;
         for ((_, responder), reply) in batch.drain(..count).zip(outcome.replies) {

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use mailrook_kv::KvWriteBatch;
+use mailrook_kv::{KvWriteBatch, SpaceChange, SpaceCharge};
 use mailrook_types::ShardId;
 
 use super::{
@@ -213,6 +213,29 @@ async fn log_time_is_the_leaders_and_never_goes_back() {
         last = time;
         node.shutdown().await;
     }
+}
+
+#[tokio::test]
+async fn unfreed_mail_survives_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    node.group(ONE)
+        .unwrap()
+        .propose(command(1, b"a"))
+        .await
+        .unwrap();
+    let charge = SpaceCharge {
+        account: 7,
+        bytes: 500,
+        expires_ms: node.inner.clock.now_ms() + 3_600_000,
+    };
+    let changes = [SpaceChange::Uploaded(charge), SpaceChange::Released(charge)];
+    node.inner.reserve.unfreed.record_applied(ONE, 1, &changes);
+    node.shutdown().await;
+    drop(node);
+    let node = start(dir.path()).await;
+    assert_eq!(node.unfreed_mail()[0].bytes, 500);
+    node.shutdown().await;
 }
 
 #[tokio::test]

@@ -52,8 +52,8 @@ export function parseCount(text: string): number {
 
 /** Returns bytes. */
 export function parseSize(text: string): number {
-  const [, number, unit = ""] = /^(\d+(?:\.\d\d?)?) *([kmgt]i?b|[kmgtb])$/.exec(text.trim().toLowerCase()) ?? [];
-  const factor = (unit.length === 2 ? 1000 : 1024) ** "bkmgt".indexOf(unit.charAt(0));
+  const [, number, unit = ""] = /^(\d+(?:\.\d\d?)?) *([kmgt]i?b?|b)$/.exec(text.trim().toLowerCase()) ?? [];
+  const factor = (unit.charAt(1) === "b" ? 1000 : 1024) ** "bkmgt".indexOf(unit.charAt(0));
   return wholeNumber(
     Math.floor((Math.round(Number(number) * 100) * factor) / 100),
     text,
