@@ -51,6 +51,10 @@ impl ReadView for CostLimitedView<'_> {
         self.state.get(space, key)
     }
 
+    fn record_progress(&self) {
+        self.state.record_progress();
+    }
+
     fn scan(
         &self,
         space: KeySpace,

@@ -158,6 +158,10 @@ pub trait ReadView {
         }
         Ok(())
     }
+
+    /// Notes work that an overlay has done without reading this view, so that a long command is not
+    /// mistaken for a hung disk.
+    fn record_progress(&self) {}
 }
 
 /// Store that holds the state of one Raft group.

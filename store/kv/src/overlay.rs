@@ -83,11 +83,13 @@ impl<'a, R: ReadView + ?Sized> WriteOverlay<'a, R> {
 
     /// Sets a key.
     pub fn put(&mut self, space: KeySpace, key: Vec<u8>, value: Vec<u8>) {
+        self.base.record_progress();
         self.batch.put(space, key, value);
     }
 
     /// Removes a key; it need not exist.
     pub fn delete(&mut self, space: KeySpace, key: Vec<u8>) {
+        self.base.record_progress();
         self.batch.delete(space, key);
     }
 
@@ -124,12 +126,17 @@ impl<R: ReadView + ?Sized> ReadView for WriteOverlay<'_, R> {
         if !self.batch.writes.is_empty()
             && let Some(write) = self.batch.writes.get(&(space, key.to_vec()))
         {
+            self.base.record_progress();
             return Ok(match write {
                 WriteOp::Put(value) => Some(value.clone()),
                 WriteOp::Delete => None,
             });
         }
         self.base.get(space, key)
+    }
+
+    fn record_progress(&self) {
+        self.base.record_progress();
     }
 
     fn scan(

@@ -90,19 +90,21 @@ pub(crate) fn references(account: &AccountEdit<'_>, id: u64) -> Result<u64, KvEr
     Ok(MessageRecord::decode(&stored.ok_or(NOT_HERE)?)?.refs)
 }
 
-/// Adds a reference, for another mailbox that contains the message under this UID.
-pub(crate) fn add_reference(
+/// Adds a reference for each further mailbox and UID under which the message appears.
+pub(crate) fn add_references(
     account: &mut AccountEdit<'_>,
     id: u64,
-    (mailbox, uid): (MailboxId, u32),
+    places: impl IntoIterator<Item = (MailboxId, u32)>,
 ) -> Result<(), KvError> {
     let key = key::message(account.id, id);
     let old = account.get(&key)?.ok_or(NOT_HERE)?;
     let mut record = MessageRecord::decode(&old)?;
-    record.refs += 1;
-    if account.record.emails.is_some() {
-        let email = record.email.get_or_insert_default();
-        email.add_copy(mailbox, uid);
+    for (mailbox, uid) in places {
+        record.refs += 1;
+        if account.record.emails.is_some() {
+            let email = record.email.get_or_insert_default();
+            email.add_copy(mailbox, uid);
+        }
     }
     account.put(key, Some(&old), record.encode());
     Ok(())

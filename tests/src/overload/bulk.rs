@@ -9,9 +9,11 @@ use super::{Load, Mismatches, Site, Tally, status_item};
 use crate::client::{Imap, wire_error};
 use crate::harness::{Account, in_parallel};
 
-/// Messages that are appended before the mailbox is doubled. One would not do: Dovecot's mdbox
-/// limits the copies of a message.
-const SEED_MESSAGES: usize = 250;
+/// Copies of each message in the source mailbox, which is filled faster by COPY than by APPEND.
+const COPIES_PER_MESSAGE: usize = 8;
+
+/// Messages in one MULTIAPPEND.
+const APPEND_BATCH: usize = 250;
 
 /// Command of a [`Bulk`] load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -156,11 +158,13 @@ impl Load for Bulk {
 
 /// Creates and selects the mailbox `Source`, with the UIDs 1 to `messages`.
 fn fill_source(imap: &mut Imap, messages: usize) -> io::Result<()> {
-    let mut count = SEED_MESSAGES.min(messages);
+    let mut count = messages.div_ceil(COPIES_PER_MESSAGE);
     let seeds: Vec<_> = (0..count).map(|_| small_message()).collect();
     let seeds: Vec<_> = seeds.iter().map(|seed| ("", seed.as_slice())).collect();
     imap.ok("CREATE Source")?;
-    imap.append_many("Source", &seeds)?;
+    for batch in seeds.chunks(APPEND_BATCH) {
+        imap.append_many("Source", batch)?;
+    }
     imap.ok("SELECT Source")?;
     while count < messages {
         let more = count.min(messages - count);

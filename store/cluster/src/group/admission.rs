@@ -212,6 +212,10 @@ impl AdmissionControl {
     fn end_turn(&self, turn: Turn<AccountKey>, apply_time: Duration, has_followers: bool) {
         let has_backlog = self.turns.waiting() > 0;
         let mut state = self.state.lock();
+        if state.has_delayed_others {
+            // Small commands and reads have waited in the log, rather than for a turn.
+            state.history.record_wait(Duration::ZERO, apply_time);
+        }
         let needs_pause = state.has_delayed_others || has_followers && has_backlog;
         if needs_pause && apply_time >= LONG_TURN {
             let pause = SUFFICIENT_PAUSE.clamp(apply_time / 4, apply_time / 2);

@@ -18,6 +18,10 @@ impl ReadView for ProgressView<'_> {
         self.view.get(space, key)
     }
 
+    fn record_progress(&self) {
+        self.operation.progress();
+    }
+
     fn scan(
         &self,
         space: KeySpace,
@@ -48,5 +52,34 @@ impl ReadView for ProgressView<'_> {
                 self.operation.progress();
                 visit(key, value)
             })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use mailrook_kv::{CostLimitedView, KvStore, MemoryStore, WriteOverlay};
+    use tokio::time::{Instant, advance};
+
+    use super::*;
+    use crate::health::ProgressTimer;
+
+    #[tokio::test(start_paused = true)]
+    async fn work_within_the_overlay_counts_as_progress() {
+        let (timer, store) = (ProgressTimer::default(), MemoryStore::new());
+        let (view, operation) = (&store.snapshot(), &timer.start());
+        let view = ProgressView { view, operation };
+        let limited = CostLimitedView::new(&view, u32::MAX);
+        let mut overlay = WriteOverlay::new(&limited);
+        for step in 0..3 {
+            advance(Duration::from_secs(20)).await;
+            match step {
+                0 => overlay.put(KeySpace::Index, vec![1], vec![2]),
+                1 => assert!(overlay.get(KeySpace::Index, &[1]).unwrap().is_some()),
+                _ => overlay.delete(KeySpace::Index, vec![1]),
+            }
+            assert_eq!(timer.sample_ms(Instant::now()), 0, "step {step}");
+        }
     }
 }

@@ -83,9 +83,16 @@ pub(crate) fn copy_or_move(
     if from != target.id {
         renumber_keywords(account, source, &mut target, &mut entries)?;
     }
+    let mut references = Vec::with_capacity(entries.len());
     for (uid, entry) in (target.record.uid_next..).zip(&mut entries) {
         entry.saved_ms = account.now;
-        message::add_reference(account, entry.message, (target.id, uid))?;
+        references.push((entry.message, uid));
+    }
+    // A message's record lists all its copies, so rewriting it for each would take quadratic time.
+    references.sort_unstable();
+    for of_message in references.chunk_by(|a, b| a.0 == b.0) {
+        let places = of_message.iter().map(|(_, uid)| (target.id, *uid));
+        message::add_references(account, of_message[0].0, places)?;
     }
     let (to, uid_validity) = (target.id, target.record.uid_validity);
     let copies = target.add(account, entries)?;

@@ -218,7 +218,9 @@ impl<'a> ScriptedDelivery<'a> {
         let keywords = keywords_that_fit(account, &mut mailbox, flags)?;
         let place = (mailbox.id, mailbox.record.uid_next);
         let message = match known {
-            Some(message) => message::add_reference(account, message, place).map(|()| message)?,
+            Some(message) => {
+                message::add_references(account, message, [place]).map(|()| message)?
+            }
             None => message::create(account, body, prefix, place)?,
         };
         let entry = IndexRecord {

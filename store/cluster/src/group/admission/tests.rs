@@ -108,6 +108,15 @@ async fn overload_is_refused_and_reported_with_its_account() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn one_long_command_is_an_overload_only_if_it_delays_others() {
+    for calls in [0, 1] {
+        let shard = Shard::new(false);
+        tokio::join!(shard.flood(1, 5000), shard.time_calls(1, calls, 1));
+        assert_eq!(shard.control.load(ShardId(1)).is_overloaded, calls > 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn cancelled_commands_free_their_places_and_small_ones_need_none() {
     let control = AdmissionControl::new(Arc::default());
     let try_admit = |items| control.admit(copy(1, items), 100, false).now_or_never();
