@@ -206,17 +206,18 @@ mod tests {
             from: name("INBOX"),
             to: name("old"),
         };
+        // Before the first attempt, and before a retry. Only COPY leaves its messages in place.
         for (operation, kind, items) in [
-            (expunge, "EXPUNGE", 20),
-            (copy, "COPY", 30),
-            (rename, "RENAME", 60),
+            (expunge, "EXPUNGE", [20, 0]),
+            (copy, "COPY", [30, 1]),
+            (rename, "RENAME", [60, 0]),
         ] {
             let command = ShardCommand::Account(AccountCommand {
                 account: ACCOUNT,
                 op: world.op(),
                 operation,
             });
-            for items in [items, 1] {
+            for items in items {
                 let work =
                     ShardStateMachine.estimate_work(&world.store.snapshot(), &command.encode());
                 assert_eq!(

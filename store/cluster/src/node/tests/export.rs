@@ -175,7 +175,7 @@ async fn archived_log_is_flushed_and_compacted_long_before_it_is_full() {
     propose(&node, 0..11, 100_000).await;
     propose(&node, 11..22, 100_000).await;
     assert!((25..50).contains(&node.log_written_percent()));
-    let last = read_log(&node, 0, usize::MAX).pop().unwrap().index;
+    let last = node.inner.group(ONE).unwrap().state().applied().index();
     node.keep_log_after(ONE, Some(last));
     let purged = tokio::time::timeout(Duration::from_secs(30), wait_purged(&node, 1)).await;
     node.shutdown().await;
