@@ -328,3 +328,14 @@ async fn every_request_ends_and_the_total_is_never_exceeded() {
         assert_eq!((usage.used, usage.waiting), (0, 0), "seed {seed}");
     }
 }
+
+#[tokio::test]
+async fn only_a_large_upload_yields_its_worker() {
+    let pool = MemoryPool::default();
+    let mut upload: UploadBuffer = UploadBuffer::new(&pool, Smtp, Account(1));
+    let other = tokio::spawn(async {});
+    for has_yielded in [false, true] {
+        upload.push(&vec![0; 50_000]).await.unwrap();
+        assert_eq!(other.is_finished(), has_yielded);
+    }
+}

@@ -20,6 +20,10 @@ const PREALLOCATION_LEN_MIN: u64 = 4 << 20;
 /// Bytes between reports of progress: two seconds at the minimum rate.
 const REPORT_BYTES: u64 = 32 << 10;
 
+/// Bytes after which an upload yields its worker. Reads from a fast client never block, and tokio's
+/// budget allows 128 of them.
+const YIELD_BYTES: u64 = 64 << 10;
+
 /// Unfinished upload. While others wait for memory, the pool may evict it; all calls then fail.
 ///
 /// `E` holds the earlier messages of the same command, which are evicted with it. It must not
@@ -126,7 +130,11 @@ impl<E: Default + Send + 'static> UploadBuffer<E> {
             self.reservation.grow(demand, self.progress_timeout).await?;
             self.reserved_len = len;
         }
-        self.append(bytes)
+        self.append(bytes)?;
+        if self.len % YIELD_BYTES < bytes.len() as u64 {
+            tokio::task::yield_now().await;
+        }
+        Ok(())
     }
 
     /// Appends bytes without waiting. Memory that is reserved only in this way may be held during
