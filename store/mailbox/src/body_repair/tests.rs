@@ -132,7 +132,7 @@ fn text_chunk() -> BodyChunk {
     }
 }
 
-/// Whether the first copy is uploaded, and whether the second is.
+/// Pairs of flags: the first copy is uploaded, and the second copy is uploaded.
 const TRANSFERS: [(bool, bool); 4] = [(false, false), (false, true), (true, false), (true, true)];
 
 #[test]
