@@ -102,7 +102,7 @@ pub enum RestoreStep {
         /// Value, in Base64.
         value: String,
     },
-    /// Gives the account the rights that a removed account still has to other users' mailboxes.
+    /// Gives the account a removed account's queued mail, and its rights to other users' mailboxes.
     RebindShares {
         /// Number in the ID of the removed account.
         removed: u64,

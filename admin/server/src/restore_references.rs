@@ -9,6 +9,7 @@ use mailrook_admin_api::{RestoreReply, RestoredAccount, ShareGrantee};
 use mailrook_store_api::{
     ShareAudience, SharingOwners,
     meta::AccountRecord,
+    restored_accounts,
     shard::{AclGrantee, MailboxRef},
 };
 use mailrook_types::{AccountId, Address, Feature, Rights};
@@ -28,6 +29,7 @@ impl RequestHandler {
         user: &AccountRecord,
     ) -> Result<RestoreReply, AdminError> {
         let removed = self.require_removed(removed).await?;
+        restored_accounts::link(&*self.directory, removed, user.id).await?;
         let (mut references, next) = (Vec::new(), None);
         if self.mailstore.has_feature(Feature::Sharing).await? {
             let index =

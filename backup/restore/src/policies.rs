@@ -174,11 +174,9 @@ impl PolicyTransfer<'_> {
         }
         // A role or token may have been revoked since the backup, so it is only reported.
         is_recreated &= !matches!(key.kind, PolicyKind::ADMIN_ROLE | PolicyKind::ADMIN_TOKEN);
-        // A journal's recipient can be removed only after the journal has ended. Unless it ended
-        // with the journaled account, it was stopped on purpose.
-        if key.kind == PolicyKind::JOURNAL && parties.get(1).is_some_and(|to| to.was_absent) {
-            is_recreated &= matches!(key.owner, PolicySubject::Account(_)) && parties[0].was_absent;
-        }
+        // A journal's recipient can be removed only after the journal has ended. An existing site,
+        // domain or account keeps that decision.
+        is_recreated &= key.kind != PolicyKind::JOURNAL || parties[0].was_absent;
         let names: Vec<&str> = parties.iter().map(|party| party.name.as_str()).collect();
         let what = describe(key.kind, &key.name, &names);
         if is_recreated && self.restore.dry_run {

@@ -104,7 +104,10 @@ pub(super) fn restore_references(
     } in accounts
     {
         let call = restore_calls::rebind_shares(address.clone(), record.id.0);
-        report.record(&format!("shares for {address}"), restore.server.send(call))?;
+        report.record(
+            &format!("shares and queued mail for {address}"),
+            restore.server.send(call),
+        )?;
     }
     for some in accounts.chunks(ACCOUNTS_PER_SEARCH) {
         report.record(

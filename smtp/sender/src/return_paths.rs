@@ -2,7 +2,10 @@
 
 use std::{fmt, sync::Arc};
 
-use mailrook_store_api::{AccountDirectory, SharedTables, StoreError, shard::QueuedEnvelope};
+use mailrook_store_api::{
+    AccountDirectory, SharedTables, StoreError, restored_accounts::current_account,
+    shard::QueuedEnvelope,
+};
 use mailrook_types::{Address, Timestamp};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -48,7 +51,7 @@ impl ReturnPaths {
         let Some(owner) = &envelope.custody.forwarded_by else {
             return Ok(None);
         };
-        let account = self.directory.account_by_id(owner.account).await?;
+        let account = current_account(&*self.directory, owner.account).await?;
         Ok(account.map(|account| account.address))
     }
 

@@ -39,6 +39,7 @@ mod operation_sequence;
 pub mod policies;
 mod prepared_message;
 pub mod quota;
+pub mod restored_accounts;
 mod search_index;
 mod shared_barrier;
 pub mod shared_state;

@@ -8,6 +8,7 @@ use std::{
 use futures::future::try_join_all;
 use mailrook_store_api::{
     AccountDirectory, StoreError,
+    restored_accounts::current_account,
     shard::{DeliveryJobInfo, HoldOwner, JobHold},
 };
 use mailrook_types::{AccountId, Address, Domain, Timestamp};
@@ -71,9 +72,10 @@ impl CurrentNames {
         }
         let mut names = CurrentNames::default();
         for some in Vec::from_iter(accounts).chunks(LOOKUPS_AT_ONCE) {
-            let reads = Vec::from_iter(some.iter().map(|id| directory.account_by_id(*id)));
-            for record in try_join_all(reads).await?.into_iter().flatten() {
-                names.addresses.insert(record.id, record.address);
+            let reads = Vec::from_iter(some.iter().map(|id| current_account(directory, *id)));
+            let records = try_join_all(reads).await?;
+            for (id, record) in some.iter().zip(records) {
+                names.addresses.extend(record.map(|of| (*id, of.address)));
             }
         }
         for some in Vec::from_iter(domains).chunks(LOOKUPS_AT_ONCE) {

@@ -7,6 +7,7 @@ use mailrook_store_api::{
     AccountDirectory, DeliveryRequest, MailboxRecipient, PreparedMessage, StoreError,
     guest_access::{FILING_RIGHTS, GuestGrants},
     meta::{AccountRecord, LocalRecipient},
+    restored_accounts::current_account,
     shard::{DirectFiling, QueuedEnvelope, QueuedRecipient},
 };
 use mailrook_trace::note_for;
@@ -37,7 +38,7 @@ impl LocalTransport {
             Some(_) if !owner.home.is_here() => Ok(Some(no_right_to_insert())),
             Some(guest) => self.check_guest(directory, guest, &owner, &name).await,
             None if name.is_inbox() || !owner.home.is_here() => Ok(None),
-            None => self.check_mailbox(account, &name).await,
+            None => self.check_mailbox(owner.id, &name).await,
         };
         if let Some(refusal) = refusal.map_err(|error| store_error_result(&error))? {
             return Err(refusal);
@@ -99,7 +100,7 @@ impl LocalTransport {
         owner: &AccountRecord,
         name: &MailboxName,
     ) -> Result<Option<DeliveryResult>, StoreError> {
-        let Some(guest) = directory.account_by_id(guest).await? else {
+        let Some(guest) = current_account(directory, guest).await? else {
             return Ok(Some(no_right_to_insert()));
         };
         let grants = GuestGrants::read(directory, &guest, owner).await?;

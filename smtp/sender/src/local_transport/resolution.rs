@@ -8,6 +8,7 @@ use std::time::Duration;
 use mailrook_store_api::{
     AccountDirectory,
     meta::{AccountHome, AccountRecord, ExternalRecipient, LocalRecipient, RecipientResolution},
+    restored_accounts::current_account,
     shard::{ClaimedDeliveryJob, LocalTarget, QueuedMessageOrigin},
 };
 use mailrook_types::{AccountId, Address, MailboxName, ReversePath, Timestamp};
@@ -216,12 +217,12 @@ async fn resolve_account(
     Ok(AddressTargets::of_account(record, mailbox))
 }
 
-/// Looks up an account. A removed account is a permanent failure.
+/// Looks up an account. A removed account is a permanent failure, unless it was restored.
 pub(super) async fn account_record(
     directory: &dyn AccountDirectory,
     account: AccountId,
 ) -> Result<AccountRecord, DeliveryResult> {
-    match directory.account_by_id(account).await {
+    match current_account(directory, account).await {
         Ok(Some(record)) => Ok(*record),
         Ok(None) => Err(no_such_user()),
         Err(error) => Err(store_error_result(&error)),

@@ -6,6 +6,7 @@ use futures::{FutureExt, future::BoxFuture};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, MailQueue, Mailstore, OutgoingMessage,
     meta::{MetaCommand, MetaReply, NewAccount, meta_command},
+    restored_accounts,
     shard::{
         AccountOperation, AclGrantee, DeliveryJobAction, DeliveryJobInfo, DirectFiling,
         ForwardOwner, HoldReason, LocalTarget, MailboxRef, NewDeliveryJob, QueuedMessageOrigin,
@@ -301,6 +302,21 @@ async fn mail_for_a_removed_account_never_reaches_its_successor() {
     assert_undeliverable(&site.run().await, ANN);
     assert_eq!(site.rig.remotes.delivered(), [SENDER]);
     assert_eq!(site.count(successor, "INBOX").await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn mail_for_a_removed_account_reaches_its_latest_restore() {
+    let site = Site::new().await;
+    let mut latest = site.ann;
+    for _ in 0..3 {
+        site.enqueue(site.mail_by_id(ANN, latest)).await;
+        change(&site.rig, MetaCommand::RemoveAccount(address(ANN))).await;
+        latest = add_account(&site.rig, ANN).await;
+        let linked = restored_accounts::link(&site.rig.store, site.ann, latest);
+        linked.await.unwrap();
+    }
+    assert_eq!(site.run().await, []);
+    assert_eq!(site.count(latest, "INBOX").await, 3);
 }
 
 #[tokio::test(start_paused = true)]

@@ -9,6 +9,7 @@ use mailrook_sender::{BodyReadError, DeliveryAttempt, QueueJournal};
 use mailrook_store_api::{
     AccountDirectory, MailQueue, StoreError, StoreFuture,
     meta::{AccountRecord, PolicySubject, RecipientResolution},
+    restored_accounts::current_account,
     shard::{ClaimedDeliveryJob, DeduplicationKey, QueuedMessageOrigin, QueuedRecipient},
 };
 use mailrook_types::{Address, BlobHash, Domain, Timestamp};
@@ -66,8 +67,9 @@ impl QueuedMailJournal {
         let mut senders = Vec::new();
         let mut owner = None;
         if let Some(id) = forwarder.or(custody.generated_by) {
+            owner = current_account(&*self.directory, id).await?;
+            let id = owner.as_ref().map_or(id, |record| record.id);
             senders.push(PolicySubject::Account(id));
-            owner = self.directory.account_by_id(id).await?;
         }
         let domain = owner.as_ref().map(|record| record.address.domain.clone());
         senders.extend(domain.map(PolicySubject::Domain));
@@ -122,10 +124,12 @@ impl QueuedMailJournal {
     ) -> Result<Vec<(Address, RecipientKind)>, StoreError> {
         let as_queued = |kind| vec![(queued.address.clone(), kind)];
         if let Some(target) = &queued.target {
-            return Ok(match self.directory.account_by_id(target.account).await? {
-                Some(record) => vec![(record.address, RecipientKind::Local(Some(record.id)))],
-                None => as_queued(RecipientKind::Local(None)),
-            });
+            return Ok(
+                match current_account(&*self.directory, target.account).await? {
+                    Some(record) => vec![(record.address, RecipientKind::Local(Some(record.id)))],
+                    None => as_queued(RecipientKind::Local(None)),
+                },
+            );
         }
         Ok(match self.directory.resolve(&queued.address).await? {
             RecipientResolution::Local {

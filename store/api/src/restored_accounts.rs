@@ -1,0 +1,56 @@
+//! Links from removed accounts to those that were restored from them.
+//!
+//! Queued mail names an account by ID, and a restored account has a new one. Each link is a setting
+//! in the directory, and leads to a higher ID.
+
+use mailrook_meta::AccountRecord;
+use mailrook_types::AccountId;
+
+use crate::{
+    AccountDirectory, StoreError,
+    shared_state::{Codec, Setting},
+};
+
+/// Looks up an account or, if it was removed, the one that was restored from it.
+pub async fn current_account(
+    directory: &dyn AccountDirectory,
+    id: AccountId,
+) -> Result<Option<Box<AccountRecord>>, StoreError> {
+    Ok(follow(directory, id).await?.1)
+}
+
+/// Links `removed`, and its earlier restores that were removed too, to `restored`.
+pub async fn link(
+    directory: &dyn AccountDirectory,
+    removed: AccountId,
+    restored: AccountId,
+) -> Result<(), StoreError> {
+    let (last, None) = follow(directory, removed).await? else {
+        return Ok(());
+    };
+    let name = setting_name(last);
+    let setting = Setting::<u64>::new(&name, Codec::JSON);
+    setting.put(directory, Some(&restored.0)).await
+}
+
+/// Follows the links up to an existing account, or else to the last ID.
+async fn follow(
+    directory: &dyn AccountDirectory,
+    mut id: AccountId,
+) -> Result<(AccountId, Option<Box<AccountRecord>>), StoreError> {
+    loop {
+        if let Some(record) = directory.account_by_id(id).await? {
+            return Ok((id, Some(record)));
+        }
+        let name = setting_name(id);
+        let setting = Setting::<u64>::new(&name, Codec::JSON);
+        match setting.get(directory).await? {
+            Some(next) if next > id.0 => id = AccountId(next),
+            _ => return Ok((id, None)),
+        }
+    }
+}
+
+fn setting_name(removed: AccountId) -> String {
+    format!("restore-link-{removed}")
+}
