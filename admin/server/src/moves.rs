@@ -1,6 +1,9 @@
 //! Handlers for requests to move accounts between shards.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    time::Duration,
+};
 
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use mailrook_admin_api::{
@@ -15,6 +18,7 @@ use mailrook_store_api::{
     },
 };
 use mailrook_types::{AccountId, Address, Feature, ShardId};
+use tokio::time::timeout;
 
 use super::{
     account_pins::PlacedBy,
@@ -24,6 +28,9 @@ use super::{
 
 /// Number of account addresses looked up concurrently.
 const NAMES_AT_ONCE: usize = 32;
+
+/// Timeout for the size of an account that is moved by itself: as long as a cutover may fence it.
+const SIZE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl RequestHandler {
     /// Handles a request about moves.
@@ -132,19 +139,10 @@ impl RequestHandler {
         let mut all = Vec::with_capacity(records.len());
         for record in records {
             let usage = self.mailstore.quota(record.id).await?.unwrap_or_default();
-            let outcome = match record.shard == to {
-                true => AccountMoveRequestOutcome::There,
-                false => AccountMoveRequestOutcome::WouldMove,
-            };
             all.push(AccountMoveRequest {
-                user: record.address,
-                from: record.shard.0,
-                to: to.0,
-                outcome,
-                id: None,
                 messages: usage.messages,
                 bytes: usage.storage_bytes,
-                why: None,
+                ..unsized_request(&record, to)
             });
         }
         Ok(all)
@@ -172,7 +170,16 @@ impl RequestHandler {
         records: Vec<AccountRecord>,
         to: ShardId,
     ) -> Result<Vec<AccountMoveRequest>, AdminError> {
-        let mut all = self.would_move(records.clone(), to).await?;
+        let sized = self.would_move(records.clone(), to);
+        let mut all = match records.as_slice() {
+            // The size is unreadable if a recovered directory names the wrong shard, and this move
+            // is what corrects that.
+            [record] if record.shard != to => match timeout(SIZE_TIMEOUT, sized).await {
+                Err(_) | Ok(Err(AdminError::Unavailable(_))) => vec![unsized_request(record, to)],
+                Ok(result) => result?,
+            },
+            _ => sized.await?,
+        };
         let ids = records.iter().map(|record| record.id).collect();
         let call = meta_command::move_accounts(ids, to);
         let moves = self.directory.write(call).await??;
@@ -324,6 +331,23 @@ fn move_info(of: &AccountMove, user: Option<Address>) -> AccountMoveInfo {
         paused: of.paused,
         asked: of.requested_at.rfc3339(),
         changed: of.state_changed_at.rfc3339(),
+    }
+}
+
+/// Describes a move that has not been requested yet, without the account's size.
+fn unsized_request(record: &AccountRecord, to: ShardId) -> AccountMoveRequest {
+    AccountMoveRequest {
+        user: record.address.clone(),
+        from: record.shard.0,
+        to: to.0,
+        outcome: match record.shard == to {
+            true => AccountMoveRequestOutcome::There,
+            false => AccountMoveRequestOutcome::WouldMove,
+        },
+        id: None,
+        messages: 0,
+        bytes: 0,
+        why: None,
     }
 }
 

@@ -67,28 +67,33 @@ impl StoreClient {
         Ok(Some(to))
     }
 
-    /// Returns the shard that serves the account. If none does, returns any shard other than
-    /// `shard`: the mover then puts the account back into service on its old shard.
+    /// Returns the shard that serves the account, or else the one that fenced it last. Failing that,
+    /// returns any shard other than `shard`: the mover then puts the account back into service on
+    /// its old shard.
     async fn likely_shard(
         &self,
         account: AccountId,
         shard: ShardId,
     ) -> Result<Option<ShardId>, StoreError> {
         let shards = self.inner.groups.read_meta(&meta_query::shards()).await?;
-        let (mut any, mut serves) = (None, None);
+        let (mut any, mut serves, mut fenced) = (None, None, None);
         for (other, _) in shards {
             if other == shard {
                 continue;
             }
             any = Some(other);
             // All shards must answer: guessing about a missing answer could pick the wrong one.
-            if let Some(progress) = self.progress(account, other).await?
-                && is_served(progress.stage)
-            {
-                serves = serves.max(Some((progress.token.move_id, other)));
+            let Some(progress) = self.progress(account, other).await? else {
+                continue;
+            };
+            let found = Some((progress.token.move_id, other));
+            if is_served(progress.stage) {
+                serves = serves.max(found);
+            } else if matches!(progress.stage, AccountMoveStage::Fenced(_)) {
+                fenced = fenced.max(found);
             }
         }
-        Ok(serves.map(|(_, shard)| shard).or(any))
+        Ok(serves.or(fenced).map(|(_, shard)| shard).or(any))
     }
 
     /// Last move of the account that is recorded in the directory.

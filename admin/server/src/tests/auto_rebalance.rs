@@ -220,3 +220,17 @@ async fn stored_rate_and_activity_are_read() {
         (10_000_000, "planned 3 moves")
     );
 }
+
+#[tokio::test]
+async fn administrator_can_move_an_account_that_its_shard_does_not_serve() {
+    let (mut admin, accounts) = uneven_cluster().await;
+    let unreachable = MemoryCluster::new();
+    unreachable.set_reachable(false);
+    admin.mailstore = Arc::new(unreachable);
+    let address = Address::parse("user0@example.test").unwrap();
+    let record = *admin.known_account(&address).await.unwrap();
+    let placed = admin.place(vec![record], ShardId(3), PlacedBy::Administrator);
+    placed.await.unwrap();
+    let requested = moves(&admin).await.remove(0);
+    assert_eq!((requested.account, requested.to), (accounts[0], ShardId(3)));
+}

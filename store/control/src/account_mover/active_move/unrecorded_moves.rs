@@ -6,9 +6,13 @@
 //! shards, and corrects the directory without copying anything. Store clients request such a move
 //! automatically (`unrecorded_moves.rs` in `mailrook-store-client`).
 
-use mailrook_mailbox::{AccountMoveProgress, AccountMoveStage, account_move_step};
+use mailrook_mailbox::{
+    AccountMoveCommand, AccountMoveProgress, AccountMoveReply, AccountMoveStage, AccountMoveStep,
+    MoveFencingToken, account_move_step, shard_command,
+};
 use mailrook_meta::meta_query;
 use mailrook_store_api::DirectoryCalls;
+use mailrook_store_client::ShardCalls;
 use mailrook_types::{Feature, FeatureDisabled, ShardId};
 
 use super::{ActiveMove, MoveInterruption};
@@ -55,8 +59,9 @@ impl ActiveMove<'_> {
         }
     }
 
-    /// Commits the move if the account is already online on the target shard.
+    /// Commits the move if the target shard already has the account's latest data.
     async fn adopt_current_shard(&mut self) -> Result<(), MoveInterruption> {
+        self.roll_back_lost_cutover().await?;
         match self.other_serving_shard().await? {
             Some(shard) if shard == self.account_move.to => {
                 tracing::error!(
@@ -80,6 +85,66 @@ impl ActiveMove<'_> {
                  available again"
                     .to_owned(),
             )),
+        }
+    }
+
+    /// Puts the account back into service if no shard serves it, and an unrecorded move left it
+    /// fenced on a shard that the directory does not name. The steps carry that move's token, so
+    /// after an interruption the next mover still recognises an unrecorded move.
+    async fn roll_back_lost_cutover(&self) -> Result<(), MoveInterruption> {
+        let mut all: Vec<(ShardId, AccountMoveProgress)> = Vec::new();
+        for (shard, _) in self.mover.directory.read(meta_query::shards()).await? {
+            let progress = self.progress(shard).await?;
+            all.extend(progress.map(|progress| (shard, progress)));
+        }
+        let fenced = (all.iter().copied())
+            .filter(|(_, progress)| matches!(progress.stage, AccountMoveStage::Fenced(_)))
+            .max_by_key(|(_, progress)| progress.token);
+        let Some((holder, lost)) = fenced else {
+            return Ok(());
+        };
+        if holder == self.account_move.from
+            || !self.is_from_unrecorded_move(&lost)
+            || all.iter().any(|(_, progress)| is_served(progress.stage))
+        {
+            return Ok(());
+        }
+        for (shard, AccountMoveProgress { token, .. }) in all {
+            let is_target = shard != holder && token.move_id == lost.token.move_id;
+            // The target refuses if a delayed step has brought the account online there.
+            if is_target
+                && !self
+                    .run_lost_step(shard, token, AccountMoveStep::Discard)
+                    .await?
+            {
+                return Ok(());
+            }
+        }
+        self.run_lost_step(holder, lost.token, AccountMoveStep::Return)
+            .await?;
+        Ok(())
+    }
+
+    /// Runs a step of an unrecorded move to its end. Returns false if the shard refuses it.
+    async fn run_lost_step(
+        &self,
+        shard: ShardId,
+        token: MoveFencingToken,
+        step: AccountMoveStep,
+    ) -> Result<bool, MoveInterruption> {
+        let mut cursor = Vec::new();
+        // The loop terminates because each batch deletes data and none is being added.
+        loop {
+            let command = shard_command::move_account(AccountMoveCommand {
+                account: self.account(),
+                token,
+                step: step.clone(),
+                cursor,
+            });
+            match self.mover.shards.write_shard(shard, command).await? {
+                Ok(AccountMoveReply::More { cursor: next }) => cursor = next,
+                result => return Ok(result.is_ok()),
+            }
         }
     }
 
@@ -117,6 +182,8 @@ impl ActiveMove<'_> {
             // The source shard's data is incomplete.
             _ => return Ok(false),
         }
+        // Another shard may have fenced newer data.
+        self.roll_back_lost_cutover().await?;
         for shard in self.other_shards().await? {
             let progress = self.progress(shard).await?;
             if progress.is_some_and(|progress| progress.stage == AccountMoveStage::Complete) {

@@ -540,6 +540,33 @@ impl Scene {
         );
     }
 
+    async fn request_move(&self, to: ShardId) {
+        let accounts = vec![self.account];
+        self.done(MetaCommand::MoveAccounts { accounts, to }).await;
+    }
+
+    /// Makes the directory name the account's first shard, without a step on any shard.
+    async fn point_directory_home(&self) {
+        self.request_move(self.home).await;
+        let id = self.last().await.id;
+        for command in [
+            MetaCommand::ClaimMove {
+                id,
+                takeover_before: 0,
+            },
+            MetaCommand::CommitMove {
+                id,
+                takeover: 1,
+                found_open: false,
+            },
+            MetaCommand::EndMove { id, takeover: 1 },
+        ] {
+            self.done(command).await;
+        }
+        assert_eq!(shard_of(&self.client, self.account).await, self.home);
+        assert_eq!(self.due().await, []);
+    }
+
     async fn verify(self) {
         self.ledger.verify(&self.client).await;
         for shard in [1, 2] {
@@ -561,24 +588,7 @@ async fn an_account_is_found_after_the_directory_lost_the_whole_move() {
     let (id, takeover) = (moved.id, moved.takeover);
     scene.done(MetaCommand::EndMove { id, takeover }).await;
     scene.raise_level().await;
-    ask_for(&scene.client, scene.account).await;
-    let id = scene.last().await.id;
-    for command in [
-        MetaCommand::ClaimMove {
-            id,
-            takeover_before: 0,
-        },
-        MetaCommand::CommitMove {
-            id,
-            takeover: 1,
-            found_open: false,
-        },
-        MetaCommand::EndMove { id, takeover: 1 },
-    ] {
-        scene.done(command).await;
-    }
-    assert_eq!(shard_of(&scene.client, scene.account).await, scene.home);
-    assert_eq!(scene.due().await, []);
+    scene.point_directory_home().await;
     scene.wait_in_vain(&scene.cluster.impatient()).await;
     let found = scene.carry_on().await;
     assert_eq!(
@@ -625,5 +635,40 @@ async fn an_account_fenced_by_a_lost_move_is_served_again() {
         ask_for(&scene.client, scene.account).await;
     }
     assert_eq!(scene.carry_on().await.state, AccountMoveState::Moved);
+    scene.verify().await;
+}
+
+/// The directory has lost two moves, and the second one had fenced the account.
+#[tokio::test(flavor = "multi_thread")]
+async fn account_is_adopted_from_the_intermediate_shard_of_two_lost_moves() {
+    let mut scene = Scene::begin().await;
+    scene.rest().await;
+    scene.raise_level().await;
+    let third = ShardId(3);
+    scene.cluster.add_shard(third).await;
+    assert_eq!(scene.carry_on().await.state, AccountMoveState::Moved);
+    for (next, is_named) in [(third, true), (scene.home, true), (third, false)] {
+        scene.request_move(next).await;
+        assert_eq!(scene.carry_on().await.state, AccountMoveState::Done);
+        let (gate, carried) = scene.held(opens, true).await;
+        scene.cancel().await;
+        let AccountMove { id, takeover, .. } = scene.last().await;
+        scene.done(MetaCommand::EndMove { id, takeover }).await;
+        scene.point_directory_home().await;
+
+        // An administrator names the shard, or a stalled client searches for it.
+        match is_named {
+            true => scene.request_move(scene.target()).await,
+            false => scene.wait_in_vain(&scene.cluster.impatient()).await,
+        }
+        let found = scene.carry_on().await;
+        assert_eq!(found.state, AccountMoveState::Moved);
+        assert_eq!(shard_of(&scene.client, scene.account).await, scene.target());
+        // The earlier mover continues late.
+        gate.go_on.notify_one();
+        let _late = timeout(PATIENCE, carried).await.unwrap();
+        assert_eq!(scene.stage(next).await, AccountMoveStage::Gone);
+        scene.ledger.verify(&scene.client).await;
+    }
     scene.verify().await;
 }
