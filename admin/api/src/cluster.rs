@@ -15,6 +15,21 @@ pub struct LocalClusterView {
     pub nodes: Vec<PeerNodeStatus>,
     /// Replicas on this node.
     pub copies: Vec<LocalReplicaStatus>,
+    /// Present if any node is known to run from an old copy of its data directory.
+    #[serde(default)]
+    pub old_copies: Option<OldCopyStatus>,
+}
+
+/// Nodes that are refused because their data directories are old copies, such as VM snapshots.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct OldCopyStatus {
+    /// Names of the refused nodes.
+    pub nodes: Vec<String>,
+    /// Names of the remaining nodes with a store, one of which has the newest data.
+    pub newest: Vec<String>,
+    /// True if the meta group cannot have a quorum without the refused nodes.
+    pub needs_recovery: bool,
 }
 
 /// Another node, as the reporting node sees it.

@@ -90,8 +90,8 @@ pub use client::{AdminClient, AdminClientError};
 pub use cluster::{
     AutoRebalanceStatus, BlockedReplicaMoves, ClientDrainStatus, ClusterCaStatus,
     ClusterNodeStatus, ClusterStatus, LocalClusterView, LocalReplicaStatus, MissingReplicas,
-    NodeLatency, NodeLossImpact, PeerNodeStatus, RaftGroupStatus, ReplicaDigest, ShardVerification,
-    VerificationVerdict, ZoneLossImpact,
+    NodeLatency, NodeLossImpact, OldCopyStatus, PeerNodeStatus, RaftGroupStatus, ReplicaDigest,
+    ShardVerification, VerificationVerdict, ZoneLossImpact,
 };
 pub use console_session::{
     CONSOLE_COOKIE, ConsoleSession, SignInOptions, SignInRefusal, SignInRequest,
@@ -125,8 +125,8 @@ pub use queue::{
 pub use remote::{AdminUrl, RemoteServer};
 pub use restore::{
     PolicyState, RESTORE_BYTES_MAX, RestoreBatch, RestoreReply, RestoreStep, RestoredAccount,
-    RestoredCard, RestoredPassword, RestoredPolicy, RestoredSecondFactor, RestoredSubject,
-    RestoredUidl, StoredMessageInfo,
+    RestoredCard, RestoredPassword, RestoredPolicy, RestoredSecondFactor, RestoredSetting,
+    RestoredSubject, RestoredUidl, StoredMessageInfo,
 };
 pub use role::{InvalidRoleGrant, Role, RoleGrant};
 pub use scrub::{DamagedMessage, ReplicaDamage, ScrubStatus};

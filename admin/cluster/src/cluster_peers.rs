@@ -1,13 +1,13 @@
 //! This node's view of its peers, built from its member list, connections and local replicas. It is
 //! available even when the account directory is not.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
-use mailrook_admin_api::{LocalClusterView, LocalReplicaStatus, PeerNodeStatus};
+use mailrook_admin_api::{LocalClusterView, LocalReplicaStatus, OldCopyStatus, PeerNodeStatus};
 use mailrook_cluster::{GroupStatus, NodeStatus, RaftRole};
 use mailrook_control::MemberList;
 use mailrook_transport::{LinkState, PeerStatus, TlsNetwork};
-use mailrook_types::NodeId;
+use mailrook_types::{NodeId, ShardId};
 
 /// This node's view of its peers.
 pub struct ClusterPeers {
@@ -47,7 +47,21 @@ impl ClusterPeers {
             error,
             nodes: self.others(),
             copies: groups.iter().map(|group| self.copy(group)).collect(),
+            old_copies: self.old_copies(groups),
         }
+    }
+
+    /// Describes the nodes that run from old copies, if any. `groups` are the local replicas.
+    pub fn old_copies(&self, groups: &[GroupStatus]) -> Option<OldCopyStatus> {
+        let (old, stores) = (self.book.old_copies(), self.book.store_members());
+        let meta = groups.iter().filter(|group| group.shard == ShardId::META);
+        let voters = Vec::from_iter(meta.flat_map(|group| &group.voters).map(|id| NodeId(*id)));
+        let newest = stores.iter().filter(|node| !old.contains(*node));
+        (!old.is_empty()).then(|| OldCopyStatus {
+            nodes: old.iter().map(|node| self.name(node.0)).collect(),
+            newest: newest.map(|node| self.name(node.0)).collect(),
+            needs_recovery: needs_recovery(&old, &voters, &stores),
+        })
     }
 
     /// IDs and names of the other nodes.
@@ -141,5 +155,33 @@ fn link(peer: Option<&PeerStatus>) -> &'static str {
         Some(LinkState::Down) | None => "down",
         Some(LinkState::Refused) => REFUSED,
         Some(LinkState::Silent) => "silent",
+    }
+}
+
+/// True if the meta group has no quorum without the `old` nodes. The local replica may be missing,
+/// or predate the cluster's third node; all `stores` then count as voters.
+fn needs_recovery(old: &BTreeSet<NodeId>, voters: &[NodeId], stores: &[NodeId]) -> bool {
+    let is_unknown = voters.is_empty() || (voters.len() < 3 && stores.len() >= 3);
+    let voters = if is_unknown { stores } else { voters };
+    let lost = voters.iter().filter(|node| old.contains(*node)).count();
+    lost > 0 && 2 * lost >= voters.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recovery_is_advised_only_if_old_copies_cost_the_quorum() {
+        let needs = |old: &[u64], voters: u64, stores: u64| {
+            let first = |count: u64| Vec::from_iter((1..=count).map(NodeId));
+            let old = BTreeSet::from_iter(old.iter().copied().map(NodeId));
+            needs_recovery(&old, &first(voters), &first(stores))
+        };
+        for voters in [0, 1, 3] {
+            assert!(needs(&[2, 3], voters, 3) && !needs(&[1], voters, 3));
+        }
+        assert!(needs(&[1], 1, 2) && !needs(&[2], 1, 2));
+        assert!(needs(&[1, 2], 3, 5) && !needs(&[3, 4, 5], 3, 5));
     }
 }

@@ -94,6 +94,15 @@ pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
 }
 
 fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
+    if let Some(old) = &view.old_copies {
+        let found = format!(
+            "This node has no quorum. Nodes with an old copy of their data directory are refused: {}.",
+            old.nodes.join(", ")
+        );
+        notes.add(Severity::Broken, found, super::old_copy_advice(old));
+        // Refused links are down, so advice about the network would mislead.
+        return;
+    }
     notes.add(
         Severity::Broken,
         format!("This node has no quorum: {}.", view.error),

@@ -241,7 +241,9 @@ impl StoreServices {
                             others = troubles,
                             "waiting for the cluster's directory: too few nodes are reachable"
                         );
-                        if cluster.peers.reaches_nobody() {
+                        if let Some(old) = cluster.peers.old_copies(&self.node.status().groups) {
+                            warn!("{}", mailrook_doctor::old_copy_advice(&old));
+                        } else if cluster.peers.reaches_nobody() {
                             warn!("{}", mailrook_doctor::SEEDS_ADVICE);
                         }
                     }

@@ -35,6 +35,7 @@ mod member_list_digest;
 mod move_metrics;
 mod node_config;
 mod node_report;
+mod old_copies;
 mod peer_admission;
 mod peer_generations;
 mod peer_service;
@@ -62,7 +63,7 @@ pub use credential_store::{CredentialPresenter, NodeCredentialStatus, NodeCreden
 pub use digest::{DigestError, ReplicaDigest};
 pub use feature_levels::{FEATURE_LEVELS, FeatureLevelError, feature_levels_up_to};
 pub use files::FileError;
-pub use join::{JoinClusterError, JoinResponse, join_cluster};
+pub use join::{JoinClusterError, JoinResponse, join_cluster, joining_node_id};
 pub use mailrook_transport::PeerCallError;
 pub use member_list::{MemberInfo, MemberList};
 pub use move_metrics::{AccountMoveMetrics, PAUSE_BUCKETS_MS};

@@ -27,6 +27,7 @@ use crate::{
     FeatureLevelError,
     address_book::{ADDRESS_BOOK_FILE, AddressBook},
     files::{self, FileError, damaged},
+    old_copies::OldCopies,
     peer_generations::{NodeStart, PeerGenerations},
 };
 
@@ -119,6 +120,7 @@ pub struct MemberList {
     /// Serialises writes of the file.
     saving: Mutex<()>,
     generations: Arc<PeerGenerations>,
+    old_copies: Mutex<OldCopies>,
     address_book: AddressBook,
     /// Called with the names of all nodes whenever they change.
     name_observer: fn(BTreeMap<NodeId, String>),
@@ -185,6 +187,7 @@ impl MemberList {
             nodes,
             saving: Mutex::new(()),
             generations,
+            old_copies: Mutex::default(),
             name_observer: drop,
         })
     }
@@ -344,7 +347,35 @@ impl MemberList {
         let recorded = self.generations.record_generation(node, generation);
         recorded.map_err(|known_generation| {
             self.old_copy_rejection(node, generation, known_generation, code(known_generation))
-        })
+        })?;
+        self.old_copies.lock().admit(node);
+        Ok(())
+    }
+
+    /// Records a peer's permanent rejection of this node.
+    pub(crate) fn record_rejection(&self, by: NodeId, rejection: &PeerRejection) {
+        let mut old_copies = self.old_copies.lock();
+        match rejection.code {
+            // The cluster has had a quorum since, so what this node knows is obsolete.
+            PeerRejectionCode::Removed => *old_copies = OldCopies::default(),
+            _ => old_copies.record_rejection(by, &rejection.message),
+        }
+    }
+
+    /// Returns the members that are known to run from old copies of their data directories, which
+    /// may include this node.
+    pub fn old_copies(&self) -> BTreeSet<NodeId> {
+        let mut all = self.old_copies.lock().all(self.own);
+        all.retain(|node| self.check_not_removed(*node).is_ok());
+        all
+    }
+
+    /// Returns all members with the store role, which may include this node.
+    pub fn store_members(&self) -> Vec<NodeId> {
+        let mut members = self.peer_ids();
+        members.extend(self.has_store(self.own).then_some(self.own));
+        members.sort_unstable();
+        members
     }
 
     /// Records a node's startup information during the handshake, or rejects the node like
@@ -405,12 +436,12 @@ impl MemberList {
         code: PeerRejectionCode,
     ) -> PeerRejection {
         let name = self.name(node).unwrap_or_else(|| node.to_string());
+        let list = self.old_copies.lock().reject(self.own, node);
         let words = format!(
             "the data directory of {name} is an old copy: it is at generation {generation}, but \
-             had already reached generation {known_generation}. A node that was restored from a \
-             backup could vote twice or serve stale mail. To return it to service, run `mailrook \
-             node replace {name}` on another node, then join this node with the resulting token \
-             and an empty data directory"
+             had already reached generation {known_generation}, so it could vote twice or serve \
+             stale mail. `mailrook status` on {name} and docs/guides/operations/vm-snapshots.md \
+             have the remedy{list}"
         );
         PeerRejection {
             code,
@@ -582,6 +613,9 @@ mod tests {
                         known_generation: 70
                     }
         );
+        assert_eq!(list.old_copies(), BTreeSet::from([NodeId(2)]));
+        list.record_generation(NodeId(2), 70).unwrap();
+        assert!(list.old_copies().is_empty());
         let removed = list.record_generation(NodeId(3), 1).unwrap_err();
         assert!(removed.message.contains("removed") && removed.code == PeerRejectionCode::Removed);
         assert_eq!(list.peer_ids(), [NodeId(2)]);

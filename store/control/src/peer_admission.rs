@@ -351,6 +351,7 @@ impl HandshakePolicy for PeerAdmission {
         if !for_good {
             return;
         }
+        self.member_list.record_rejection(by, rejection);
         let name = self.member_list.name(by).unwrap_or_else(|| by.to_string());
         match self.local_node.get() {
             Some(LocalNode::Open(node)) => node.fence(&format!("rejected by {name}: {rejection}")),
@@ -460,6 +461,8 @@ mod tests {
         let known_generation = node.generation_at_start() + 1;
         rejected(PeerRejectionCode::OpenedStaleData { known_generation });
         assert!(node.groups().all(|group| group.is_stopped()));
+        let old_copies = introductions.member_list.old_copies();
+        assert!(old_copies.contains(&node.node_id()));
         node.shutdown().await;
     }
 
