@@ -1,7 +1,10 @@
 //! Scheduled backups of a server that grows into a cluster, and then goes through account moves, a
-//! node removal and a quorum recovery in a seeded order.
+//! node removal, a quorum recovery and a revert of data directories in a seeded order.
 
-use std::{collections::BTreeSet, env, fs};
+mod reverts;
+mod settings;
+
+use std::{collections::BTreeSet, env, fs, ops::Range};
 
 use chrono::{DateTime, SecondsFormat, Utc};
 
@@ -23,6 +26,10 @@ struct Site {
     sent: Vec<(String, DateTime<Utc>, DateTime<Utc>)>,
     /// Subjects that a recovery lost, and the period until they were restored.
     lost: Vec<(String, DateTime<Utc>, DateTime<Utc>)>,
+    /// Periods from a revert to the next snapshot, which have no recovery points.
+    unrestorable: Vec<Range<DateTime<Utc>>>,
+    /// Rights and settings at some moments.
+    settings: Vec<(DateTime<Utc>, String)>,
 }
 
 fn name(at: usize) -> String {
@@ -51,6 +58,8 @@ impl Site {
             key,
             sent: Vec::new(),
             lost: Vec::new(),
+            unrestorable: Vec::new(),
+            settings: Vec::new(),
         };
         site.snapshot();
         site
@@ -140,7 +149,16 @@ impl Site {
         self.append();
         self.snapshot();
 
-        let advice = printed.rsplit_once("mailrook ").unwrap().1;
+        self.restore_lost(printed.rsplit_once("mailrook ").unwrap().1, kept, failed);
+        for at in dead {
+            self.retry(&["node", "replace", &name(at), "--yes"]);
+        }
+        self.grow();
+        self.until_replicated();
+    }
+
+    /// Runs the advised restore, which brings back the append that followed `kept` messages.
+    fn restore_lost(&mut self, advice: &str, kept: usize, failed: DateTime<Utc>) {
         let advice = advice
             .replace("DOMAIN", "example.test")
             .replace("backup.key", &self.key);
@@ -148,11 +166,18 @@ impl Site {
         let lost = self.sent[kept..][..USERS.len()].iter();
         self.lost
             .extend(lost.map(|(subject, ..)| (subject.clone(), failed, Utc::now())));
-        for at in dead {
-            self.retry(&["node", "replace", &name(at), "--yes"]);
+    }
+
+    /// Compares the backup with the mail, rights and settings of the site's whole history.
+    fn check_backup(&mut self) {
+        self.change_and_back_up();
+        self.node().done(&["backup", "verify"]);
+        for moment in self.moments() {
+            if !self.unrestorable.iter().any(|gap| gap.contains(&moment)) {
+                self.check_restore(moment);
+            }
         }
-        self.grow();
-        self.until_replicated();
+        self.check_settings();
     }
 
     /// Times that `backup list` offers, and the time after each message.
@@ -197,7 +222,7 @@ fn accounts_restore_to_every_listed_moment_after_cluster_changes() {
         env::var_os("MAILROOK_LONG"),
     ) {
         (Ok(seed), _) => vec![seed.parse().unwrap()],
-        (_, Some(_)) => (0..6).collect(),
+        (_, Some(_)) => (0..12).collect(),
         (_, None) => vec![0],
     };
     for mut seed in seeds {
@@ -206,19 +231,24 @@ fn accounts_restore_to_every_listed_moment_after_cluster_changes() {
         site.append();
         site.grow();
         site.until_replicated();
-        let mut steps: Vec<fn(&mut Site)> =
+        let reverts: [fn(&mut Site); 3] = [
+            Site::revert_to_different_moments,
+            Site::revert_to_one_moment,
+            Site::revert_one_node,
+        ];
+        let (revert, position) = (reverts[seed / 4 % 3], seed % 4);
+        let mut others: Vec<fn(&mut Site)> =
             vec![Site::move_accounts, Site::remove_node, Site::recover];
-        while !steps.is_empty() {
+        for step in 0..4 {
+            if step == position {
+                revert(&mut site);
+                continue;
+            }
             site.append();
-            let count = steps.len();
-            steps.remove(seed % count)(&mut site);
+            let count = others.len();
+            others.remove(seed % count)(&mut site);
             seed /= count;
         }
-        site.append();
-        site.snapshot();
-        site.node().done(&["backup", "verify"]);
-        for moment in site.moments() {
-            site.check_restore(moment);
-        }
+        site.check_backup();
     }
 }
