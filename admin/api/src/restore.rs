@@ -4,7 +4,7 @@
 use mailrook_types::{Address, Domain, Uid};
 use serde::{Deserialize, Serialize};
 
-use crate::{ForwardingInfo, PasswordScope, Secret};
+use crate::{ForwardingInfo, PasswordScope, Secret, ShareGrantee};
 
 /// Maximum size of a batch, and thus of a message: the store's limit plus 1 MiB for metadata.
 pub const RESTORE_BYTES_MAX: usize = (1 << 30) + (1 << 20);
@@ -88,6 +88,16 @@ pub enum RestoreStep {
         #[serde(default)]
         set: Option<bool>,
     },
+    /// Gives recreated objects a setting, unless an earlier run of the same restore has done so.
+    Setting {
+        /// Keys of the objects to which the setting refers; at most two.
+        objects: Vec<String>,
+        /// Name of the setting, which is the same in each run.
+        item: String,
+        setting: Box<RestoredSetting>,
+    },
+    /// Lists the final recipients of mail for an address. The request's `user` need not exist.
+    Recipients { address: Address },
     /// Stores the DKIM keys of the domain of `user`, which must not exist yet.
     DkimKeys {
         /// Keys in the store's format, in Base64.
@@ -134,6 +144,7 @@ impl RestoreStep {
             RestoreStep::List { .. }
                 | RestoreStep::FindDamaged { .. }
                 | RestoreStep::FindRestored { .. }
+                | RestoreStep::Recipients { .. }
                 | RestoreStep::Unfinished { set: None, .. }
                 | RestoreStep::Policy { add: false, .. }
                 | RestoreStep::Cards { add: false, .. }
@@ -148,6 +159,29 @@ impl RestoreStep {
         *after = Some(page.last()?.uid);
         Some(())
     }
+}
+
+/// Setting or right that returns with a recreated object.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(tag = "kind", rename_all = "kebab-case", deny_unknown_fields)]
+pub enum RestoredSetting {
+    /// Policy record. An existing one is never replaced.
+    Policy { policy: Box<RestoredPolicy> },
+    /// Share of one of the user's mailboxes.
+    Share {
+        mailbox: String,
+        with: ShareGrantee,
+        rights: String,
+    },
+    /// Alias that has the user as a target.
+    Alias { alias: Address },
+    /// Domain whose catch-all is the user.
+    CatchAll { domain: Domain },
+    /// The user's forwarding.
+    Forwarding { forwarding: ForwardingInfo },
+    /// The user's active Sieve script.
+    ActiveScript { name: String },
 }
 
 /// Policy record from a backup, such as a rule or a grant, in the store's format.
@@ -263,7 +297,9 @@ pub enum RestoreReply {
         references: Vec<String>,
         next: Option<Address>,
     },
-    /// Result of comparing or adding a policy record.
+    /// Addresses of accounts, and remote addresses.
+    Recipients(Vec<Address>),
+    /// Result of comparing or adding a policy record or another setting.
     Policy(PolicyState),
     /// Counts of backed-up contact cards: those that were missing from the account, those whose
     /// content differs, and missing ones for which the account had no space.

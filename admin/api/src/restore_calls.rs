@@ -4,7 +4,7 @@ use mailrook_types::{Address, ReplyDecoder, calls};
 
 use crate::{
     AdminReply, AdminRequest, PolicyState, RestoreReply, RestoreStep, RestoredAccount,
-    RestoredCard, RestoredPolicy, StoredMessageInfo,
+    RestoredCard, RestoredPolicy, RestoredSetting, StoredMessageInfo,
 };
 
 /// Decoder for the reply of [`AdminClient::restore`](crate::AdminClient::restore): the new UIDs.
@@ -63,6 +63,23 @@ calls! {
     pub fn unfinished(user: Address, object: String, set: Option<bool>) -> bool {
         AdminRequest::Restore { user, step: RestoreStep::Unfinished { object, set } };
         AdminReply::Restored { restored: RestoreReply::Unfinished(is_marked) } => is_marked,
+    }
+
+    /// Restores a setting once. Later calls return [`PolicyState::Missing`], or compare a policy.
+    pub fn setting(
+        user: Address,
+        objects: Vec<String>,
+        item: String,
+        setting: Box<RestoredSetting>,
+    ) -> PolicyState {
+        AdminRequest::Restore { user, step: RestoreStep::Setting { objects, item, setting } };
+        AdminReply::Restored { restored: RestoreReply::Policy(state) } => state,
+    }
+
+    /// Returns the final recipients of mail for `address`.
+    pub fn recipients(user: Address, address: Address) -> Vec<Address> {
+        AdminRequest::Restore { user, step: RestoreStep::Recipients { address } };
+        AdminReply::Restored { restored: RestoreReply::Recipients(recipients) } => recipients,
     }
 
     /// Moves the shares for a removed account to `user`, and describes them.

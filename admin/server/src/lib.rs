@@ -53,6 +53,7 @@ mod reports;
 mod request_handler;
 mod restore;
 mod restore_contacts;
+mod restore_marks;
 mod restore_policy;
 mod restore_references;
 mod rule;

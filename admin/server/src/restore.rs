@@ -7,8 +7,8 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use mailrook_admin_api::{
-    AdminReply, QUOTA_UNLIMITED, RestoreBatch, RestoreReply, RestoreStep, RestoredPassword,
-    RestoredSecondFactor, RestoredUidl, StoredMessageInfo,
+    AdminReply, ForwardingInfo, QUOTA_UNLIMITED, RestoreBatch, RestoreReply, RestoreStep,
+    RestoredPassword, RestoredSecondFactor, RestoredUidl, StoredMessageInfo,
 };
 use mailrook_migrate_mailbox::{AccountMail, MailError, StoredUidl, Stores, Uidl};
 use mailrook_sieve_store::Forwarding;
@@ -40,9 +40,6 @@ const COMMAND_BYTES: usize = 376 << 10;
 const MESSAGE_FIELDS_BYTES: usize = 128;
 /// Number of parts of a batch that are validated concurrently.
 const PREPARED_AT_ONCE: usize = 2;
-/// Age at which an unfinished restore counts as abandoned, so that a later one does not bring back
-/// rights that were revoked meanwhile.
-const MARK_LIFETIME: Duration = Duration::from_secs(7 * 86_400);
 
 fn restored(reply: RestoreReply) -> AdminResult {
     Ok(AdminReply::Restored { restored: reply })
@@ -103,7 +100,22 @@ impl RequestHandler {
             ));
         }
         if let RestoreStep::Unfinished { object, set } = step {
-            return self.unfinished_mark(&object, set).await;
+            let is_marked = self.unfinished_mark(&object, set).await?;
+            return restored(RestoreReply::Unfinished(is_marked));
+        }
+        if let RestoreStep::Setting {
+            objects,
+            item,
+            setting,
+        } = step
+        {
+            let state = Box::pin(self.restore_once(user, &objects, &item, *setting)).await?;
+            return restored(RestoreReply::Policy(state));
+        }
+        if let RestoreStep::Recipients { address } = &step {
+            return restored(RestoreReply::Recipients(
+                self.final_recipients(address).await?,
+            ));
         }
         if let RestoreStep::DkimKeys { keys } = step {
             self.restore_keys(&user.domain, &decode_base64(keys.reveal())?)
@@ -129,15 +141,7 @@ impl RequestHandler {
                 restored(RestoreReply::Done)
             }
             RestoreStep::Forwarding { forwarding } => {
-                let forwarding = Forwarding {
-                    targets: forwarding.targets,
-                    keep_copy: forwarding.keep_copy,
-                    ..Forwarding::default()
-                };
-                self.sieve
-                    .restore_forwarding(account.id, forwarding)
-                    .await?;
-                restored(RestoreReply::Done)
+                self.restore_forwarding(account.id, forwarding).await
             }
             RestoreStep::Cards { cards, add } => {
                 restored(self.restore_cards(account.id, cards, add).await?)
@@ -231,6 +235,8 @@ impl RequestHandler {
             }
             other @ (RestoreStep::Account { .. }
             | RestoreStep::Unfinished { .. }
+            | RestoreStep::Setting { .. }
+            | RestoreStep::Recipients { .. }
             | RestoreStep::DkimKeys { .. }
             | RestoreStep::RebindForwarding { .. }
             | RestoreStep::Policy { .. }
@@ -249,16 +255,18 @@ impl RequestHandler {
         }
     }
 
-    async fn unfinished_mark(&self, object: &str, set: Option<bool>) -> AdminResult {
-        let name = format!("restore-unfinished-{object}");
-        let Some(is_marked) = set else {
-            let mark = self.directory.setting(&name).await?;
-            let is_marked = mark.is_some_and(|mark| is_current_mark(&mark, Timestamp::now()));
-            return restored(RestoreReply::Unfinished(is_marked));
+    pub(super) async fn restore_forwarding(
+        &self,
+        account: AccountId,
+        forwarding: ForwardingInfo,
+    ) -> AdminResult {
+        let forwarding = Forwarding {
+            targets: forwarding.targets,
+            keep_copy: forwarding.keep_copy,
+            ..Forwarding::default()
         };
-        let value = is_marked.then(|| Timestamp::now().0.to_be_bytes().to_vec());
-        self.change(MetaCommand::PutSetting { name, value }).await?;
-        restored(RestoreReply::Unfinished(is_marked))
+        self.sieve.restore_forwarding(account, forwarding).await?;
+        restored(RestoreReply::Done)
     }
 
     async fn restore_annotation(
@@ -564,12 +572,6 @@ fn stored_second_factor(restored: &RestoredSecondFactor) -> Result<SecondFactor,
     })
 }
 
-/// True unless the mark, which holds the time at which it was set, has expired.
-fn is_current_mark(mark: &[u8], now: Timestamp) -> bool {
-    <[u8; 8]>::try_from(mark)
-        .is_ok_and(|time| now.distance(Timestamp(i64::from_be_bytes(time))) < MARK_LIFETIME)
-}
-
 fn decode_base64(text: &str) -> Result<Vec<u8>, AdminError> {
     let invalid = |_| AdminError::Invalid("a value is not valid Base64".to_owned());
     STANDARD.decode(text).map_err(invalid)
@@ -633,17 +635,4 @@ fn prepare(messages: Vec<StoredMessage>) -> Result<Vec<RestoredMessage>, AdminEr
         })
     };
     messages.into_iter().map(prepare).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_mark_of_an_abandoned_restore_expires() {
-        let mark = [0, 0, 0, 0, 0, 0, 1, 0];
-        let end = Timestamp(256).saturating_add(MARK_LIFETIME);
-        assert!(is_current_mark(&mark, Timestamp(end.0 - 1)));
-        assert!(!is_current_mark(&mark, end));
-    }
 }

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 use mailrook_admin_api::{RestoreReply, RestoredAccount, ShareGrantee};
 use mailrook_store_api::{
     ShareAudience, SharingOwners,
-    meta::AccountRecord,
+    meta::{AccountRecord, RecipientResolution},
     restored_accounts,
     shard::{AclGrantee, MailboxRef},
 };
@@ -69,6 +69,32 @@ impl RequestHandler {
         }
         let next = records.last().map(|last| last.address.clone());
         Ok(RestoreReply::Rebound { references, next })
+    }
+
+    /// Lists the accounts and remote addresses that get the mail for `address`.
+    pub(super) async fn final_recipients(
+        &self,
+        address: &Address,
+    ) -> Result<Vec<Address>, AdminError> {
+        match self.directory.resolve(address).await? {
+            RecipientResolution::Local {
+                accounts,
+                elsewhere: mut all,
+                external,
+            } => {
+                all.extend(accounts.into_iter().map(|to| to.address));
+                for to in external {
+                    let record = match to.account {
+                        Some(id) => self.directory.account_by_id(id).await?,
+                        None => None,
+                    };
+                    all.push(record.map_or(to.address, |record| record.address));
+                }
+                Ok(all)
+            }
+            RecipientResolution::NotLocal => Ok(vec![address.clone()]),
+            RecipientResolution::NoSuchUser | RecipientResolution::TooManyTargets => Ok(Vec::new()),
+        }
     }
 
     async fn rebind_acls(

@@ -254,10 +254,12 @@ impl AccountRestore<'_> {
             };
             let mut result = transfer.run(&had, present);
             if is_staged {
+                result = result.and_then(|()| self.recreated.begin(Object::Account(record)));
                 result = result.and_then(|()| self.restrict(record, &target.address, &mut report));
             }
             let sieve = SieveTransfer {
                 restore: self,
+                record,
                 target: &target,
                 is_new: destination.is_none(),
                 is_recreated,
@@ -267,7 +269,6 @@ impl AccountRestore<'_> {
             let (user, is_new) = (&target.address, destination.is_none());
             result = result.and_then(|()| restore_contacts(self, state, user, is_new, &mut report));
             if is_staged {
-                result = result.and_then(|()| self.recreated.begin(Object::Account(record)));
                 result = result.and_then(|()| target.publish(record, self.observer));
                 if result.is_err() && target.remove().is_err() {
                     self.observer.warn(&format!(
@@ -296,7 +297,8 @@ impl AccountRestore<'_> {
             RestoredSubject::Account(staged.clone()),
         );
         let name = record.address.to_string();
-        let notes = restore_own_policies(self, staged, subject, &name, &RESTRICTIONS)?;
+        let object = Object::Account(record);
+        let notes = restore_own_policies(self, staged, subject, object, &name, &RESTRICTIONS)?;
         report.notes.extend(notes);
         Ok(())
     }
@@ -323,8 +325,8 @@ impl AccountRestore<'_> {
             } else if self.dry_run {
                 report.notes.push(format!("Missing: {route}."));
             } else {
-                match route.add(self)? {
-                    RouteOutcome::Added => report.notes.push(format!("Restored: {route}.")),
+                match route.add(self, Some(record))? {
+                    RouteOutcome::Done(note) => report.notes.extend(note),
                     RouteOutcome::Refused(refusal) => report.losses.push(refusal),
                 }
             }

@@ -27,6 +27,18 @@ impl AdminConnection {
         block_on(self.client.send(call))
     }
 
+    /// Like [`AdminConnection::send`], but returns `None` if the server is too old to know the call.
+    pub(super) fn send_if_supported<T>(
+        &self,
+        call: AdminCall<T>,
+    ) -> Result<Option<T>, RestoreError> {
+        match self.send(call) {
+            // Released servers have no code for this, only serde's text.
+            Err(RestoreError::Refused(why)) if why.contains("unknown variant") => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
     /// Fetches the next page of a list; `None` after the last page.
     pub(super) fn next_page<T>(&self, pages: &mut Pages<T>) -> Result<Option<T>, RestoreError> {
         block_on(self.client.next_page(pages))

@@ -64,10 +64,10 @@ impl MailTransfer<'_, '_> {
         for some in messages.chunks(RestoreStep::DIGESTS_MAX) {
             let digests = some.iter().map(digest).collect();
             let call = restore_calls::find_damaged(self.target.address.clone(), digests);
-            let found = match self.target.call(call) {
-                // Up to version 0.3.0, servers cannot repair. Missing mail is still restored.
-                Err(RestoreError::Refused(why)) if why.contains("unknown variant") => break,
-                found => found?,
+            self.target.check_lease()?;
+            // Up to version 0.3.0, servers cannot repair. Missing mail is still restored.
+            let Some(found) = self.target.server.send_if_supported(call)? else {
+                break;
             };
             damaged.extend(
                 some.iter()

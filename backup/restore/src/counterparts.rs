@@ -6,13 +6,25 @@ use std::{
     collections::{HashMap, HashSet},
 };
 
+use mailrook_admin_api::restore_calls;
 use mailrook_store_api::{
-    meta::{AccountRecord, PolicySubject, meta_list, meta_query},
+    meta::{AccountRecord, PolicySubject, RecipientResolution, meta_list, meta_query},
     shard::TargetBinding,
 };
 use mailrook_types::{AccountId, Address};
 
 use super::{account::AccountRestore, current_names::CurrentNames, error::RestoreError};
+
+/// Current recipients of an address, compared with those in the backup.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Recipients {
+    /// All of them got its mail before.
+    Known,
+    /// It has lost all of them.
+    Gone,
+    /// It has a new one, or the server is too old to tell.
+    New,
+}
 
 /// Lookup of counterparts in the directory of a restore.
 pub(super) struct Counterparts<'a> {
@@ -68,7 +80,7 @@ impl<'a> Counterparts<'a> {
     }
 
     /// Like [`Counterparts::bound_target`], for a target that the backup knows only by address.
-    /// Aliases and remote addresses stay as they are.
+    /// Remote addresses stay as they are, and so does an alias unless an account has replaced it.
     pub(super) fn target(&self, target: &Address) -> Result<Option<Address>, RestoreError> {
         let Address { local, domain } = self.names.address(target);
         let split = local.split_subaddress('+');
@@ -83,7 +95,52 @@ impl<'a> Counterparts<'a> {
                 });
             }
         }
-        Ok(Some(target.clone()))
+        let is_replaced =
+            self.restore.live.account(target).is_some() && !self.past_targets(target)?.is_empty();
+        Ok((!is_replaced).then(|| target.clone()))
+    }
+
+    /// Compares the final recipients of an address, through all aliases and catch-alls.
+    pub(super) fn recipients(&self, address: &Address) -> Result<Recipients, RestoreError> {
+        let mut known = Vec::new();
+        match self
+            .restore
+            .directory
+            .read(meta_query::resolve(address.clone()))?
+        {
+            RecipientResolution::NotLocal => return Ok(Recipients::Known),
+            RecipientResolution::NoSuchUser | RecipientResolution::TooManyTargets => {}
+            RecipientResolution::Local {
+                accounts,
+                elsewhere,
+                external,
+            } => {
+                known.extend(elsewhere.into_iter().map(Some));
+                for to in accounts {
+                    known.push(self.account(to.account)?);
+                }
+                for to in external {
+                    known.push(match to.account {
+                        Some(id) => self.account(id)?,
+                        None => Some(to.address),
+                    });
+                }
+            }
+        }
+        let had_any = !known.is_empty();
+        let known: HashSet<Address> = known
+            .iter()
+            .flatten()
+            .map(|of| self.normalized(of))
+            .collect();
+        let call = restore_calls::recipients(address.clone(), address.clone());
+        Ok(match self.restore.server.send_if_supported(call)? {
+            Some(now) if now.is_empty() && had_any => Recipients::Gone,
+            Some(now) if now.iter().all(|to| known.contains(&self.normalized(to))) => {
+                Recipients::Known
+            }
+            _ => Recipients::New,
+        })
     }
 
     /// True if the alias exists, and has no member that it lacked in the backup. An alias has no

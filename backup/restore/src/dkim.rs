@@ -8,7 +8,7 @@ use mailrook_types::Domain;
 
 use super::{
     account::AccountRestore, error::RestoreError, live_directory::postmaster,
-    policies::restore_own_policies,
+    policies::restore_own_policies, recreated::Object,
 };
 
 /// Stores the keys of a domain that is about to be added. Returns false if it had none.
@@ -42,7 +42,8 @@ pub(super) fn restore_rotation(
         RestoredSubject::Domain(domain.clone()),
     );
     let (user, kinds) = (postmaster(domain), [PolicyKind::DKIM_ROTATION]);
-    let notes = restore_own_policies(restore, &user, subject, domain.as_str(), &kinds)?;
+    let object = Object::Domain(domain);
+    let notes = restore_own_policies(restore, &user, subject, object, domain.as_str(), &kinds)?;
     restore.observer.notes(domain, &notes);
     Ok(())
 }

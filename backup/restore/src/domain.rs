@@ -3,7 +3,9 @@
 use std::collections::HashMap;
 
 use mailrook_admin_api::{AdminRequest, LifecycleRequest};
-use mailrook_store_api::meta::{AccountRecord, DomainRecord, PolicyKey, PolicySubject};
+use mailrook_store_api::meta::{
+    AccountRecord, DomainRecord, PolicyKey, PolicySubject, SharedScript,
+};
 use mailrook_types::{Address, Domain};
 
 use super::{
@@ -18,7 +20,7 @@ use super::{
     recreated::Object,
     references::{References, restore_references},
     routes::{Route, RouteOutcome, RouteSource, by_account, past_domains, removed_aliases},
-    sieve::restore_domain_scripts,
+    sieve::{restore_deferred_scripts, restore_domain_scripts},
 };
 
 /// Warns about accounts that were removed before the latest recovery point. The removal may have
@@ -54,7 +56,7 @@ pub(super) fn restore_domain(
     let live = restore.live;
     let names = CurrentNames::load(restore.directory, live)?;
     let domain = &names.domain(domain);
-    restore_names(restore, &names, domain, losses)?;
+    let scripts = restore_names(restore, &names, domain, losses)?;
     let routes = names.routes(restore.directory)?;
     let is_covered = |route: &&Route| {
         route.target.domain == *domain
@@ -109,6 +111,7 @@ pub(super) fn restore_domain(
     restore_domain_policies(restore, domain, &subjects, |_| true, losses)?;
     let live = &LiveDirectory::load(restore.server)?;
     let restore = &AccountRestore { live, ..*restore };
+    restore_deferred_scripts(restore, domain, scripts, losses)?;
     let report = restore_references(restore, &accounts.references)?;
     restore.observer.notes(domain, &report.notes);
     losses.add_all(domain, &report.losses);
@@ -186,12 +189,13 @@ impl DomainAccounts {
 }
 
 /// Restores the domain without its accounts: its name, alias domains, Sieve scripts and settings.
+/// Returns the scripts that must wait for the accounts.
 fn restore_names(
     restore: &AccountRestore<'_>,
     names: &CurrentNames,
     domain: &Domain,
     losses: &mut Losses,
-) -> Result<(), RestoreError> {
+) -> Result<Vec<SharedScript>, RestoreError> {
     let mut past = past_domains(restore.directory)?;
     past.retain(|record| names.domain(&record.domain) == *domain);
     if past.is_empty() {
@@ -216,13 +220,14 @@ fn restore_names(
         let needs_no_account = |key: &PolicyKey| key.target.is_none();
         restore_domain_policies(restore, domain, &own, needs_no_account, losses)?;
     }
+    let mut deferred = Vec::new();
     for record in &past {
         match record.alias_of {
             Some(_) => restore_alias_domain(restore, record, domain, losses)?,
-            None => restore_domain_scripts(restore, &record.domain, losses)?,
+            None => deferred.extend(restore_domain_scripts(restore, &record.domain, losses)?),
         }
     }
-    Ok(())
+    Ok(deferred)
 }
 
 fn restore_alias_domain(
@@ -280,20 +285,19 @@ fn restore_routes(
     domain: &Domain,
     losses: &mut Losses,
 ) -> Result<(), RestoreError> {
-    let print = |verb: &str, route: &Route| {
-        restore
-            .observer
-            .notes(domain, &[format!("{verb}: {route}.")]);
-    };
     if restore.dry_run {
-        routes.iter().for_each(|route| print("Missing", route));
+        for route in &routes {
+            restore
+                .observer
+                .notes(domain, &[format!("Missing: {route}.")]);
+        }
         return Ok(());
     }
     loop {
         let (count, mut refusals) = (routes.len(), Vec::new());
         for route in std::mem::take(&mut routes) {
-            match route.add(restore)? {
-                RouteOutcome::Added => print("Restored", &route),
+            match route.add(restore, None)? {
+                RouteOutcome::Done(note) => restore.observer.notes(domain, note.as_slice()),
                 RouteOutcome::Refused(refusal) => {
                     refusals.push(refusal);
                     routes.push(route);

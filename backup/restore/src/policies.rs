@@ -5,7 +5,9 @@
 
 use std::collections::{HashMap, HashSet};
 
-use mailrook_admin_api::{PolicyState, RestoredPolicy, RestoredSubject, Secret, restore_calls};
+use mailrook_admin_api::{
+    PolicyState, RestoredPolicy, RestoredSetting, RestoredSubject, Secret, restore_calls,
+};
 use mailrook_store_api::meta::{
     PolicyKey, PolicyKind, PolicyRecord, PolicySelection, PolicySubject, meta_list, meta_query,
 };
@@ -18,7 +20,7 @@ use super::{
     error::{RestoreError, damaged},
     live_directory::{LiveDirectory, postmaster},
     losses::Losses,
-    recreated::Object,
+    recreated::{Object, state_note},
 };
 
 /// Report lines about restored settings.
@@ -29,6 +31,18 @@ pub(super) struct PolicyReport {
 }
 
 impl PolicyReport {
+    /// Notes the state of the setting `what`, or a refusal as its loss.
+    pub(super) fn record_state(
+        &mut self,
+        what: &str,
+        state: Result<PolicyState, RestoreError>,
+    ) -> Result<(), RestoreError> {
+        if let Ok(state) = &state {
+            self.notes.extend(state_note(*state, what));
+        }
+        self.record(what, state.map(|_| Vec::new()))
+    }
+
     /// Notes each restored item, or a refusal as the loss of `what`.
     pub(super) fn record(
         &mut self,
@@ -55,6 +69,8 @@ struct Located {
     now: Option<RestoredSubject>,
     /// True if the subject did not exist in the running cluster when the restore's first run began.
     was_absent: bool,
+    /// Key of the subject as an [`Object`].
+    object: Option<String>,
 }
 
 struct PolicyTransfer<'a> {
@@ -127,6 +143,7 @@ pub(super) fn restore_own_policies(
     restore: &AccountRestore<'_>,
     user: &Address,
     (past, now): (PolicySubject, RestoredSubject),
+    object: Object<'_>,
     name: &str,
     kinds: &[PolicyKind],
 ) -> Result<Vec<String>, RestoreError> {
@@ -137,6 +154,7 @@ pub(super) fn restore_own_policies(
     let mut notes = Vec::new();
     for PolicyRecord { key, value, .. } in records {
         let what = describe(key.kind, &key.name, &[name]);
+        let item = item_name(&key);
         let policy = RestoredPolicy {
             kind: key.kind.0,
             owner: now.clone(),
@@ -144,8 +162,13 @@ pub(super) fn restore_own_policies(
             name: key.name,
             value: Secret::new(String::from_utf8_lossy(&value).into_owned()),
         };
-        let call = restore_calls::policy(user.clone(), Box::new(policy), true);
-        if restore.server.send(call)? == PolicyState::Restored {
+        let setting = RestoredSetting::Policy {
+            policy: Box::new(policy),
+        };
+        let state = restore
+            .recreated
+            .restore_once(user, vec![object.key()], item, setting)?;
+        if state == PolicyState::Restored {
             notes.push(format!("Restored: {what}."));
         }
     }
@@ -200,6 +223,8 @@ impl PolicyTransfer<'_> {
             self.report.notes.push(note);
             return Ok(());
         }
+        let objects = Vec::from_iter(parties.iter().filter_map(|party| party.object.clone()));
+        let item = item_name(&key);
         let mut subjects = parties.into_iter().filter_map(|party| party.now);
         let policy = RestoredPolicy {
             kind: key.kind.0,
@@ -210,20 +235,16 @@ impl PolicyTransfer<'_> {
             name: key.name,
             value: Secret::new(String::from_utf8_lossy(&record.value).into_owned()),
         };
-        let call = restore_calls::policy(user.clone(), Box::new(policy), is_recreated);
-        let verb = match self.restore.server.send(call) {
-            Ok(PolicyState::Unchanged) => return Ok(()),
-            Ok(PolicyState::Restored) => "Restored",
-            Ok(PolicyState::Changed) => "Changed since the backup, and left unchanged",
-            Ok(PolicyState::Missing) => "Removed since the backup, and not restored",
-            Err(RestoreError::Refused(why)) => {
-                self.report.losses.push(format!("{what}: {why}"));
-                return Ok(());
-            }
-            Err(error) => return Err(error),
+        let (restore, policy) = (self.restore, Box::new(policy));
+        let state = if is_recreated {
+            let setting = RestoredSetting::Policy { policy };
+            restore.recreated.restore_once(user, objects, item, setting)
+        } else {
+            restore
+                .server
+                .send(restore_calls::policy(user.clone(), policy, false))
         };
-        self.report.notes.push(format!("{verb}: {what}."));
-        Ok(())
+        self.report.record_state(&what, state)
     }
 
     fn locate(&mut self, subject: &PolicySubject) -> Result<Located, RestoreError> {
@@ -236,18 +257,21 @@ impl PolicyTransfer<'_> {
                 name: "the site".to_owned(),
                 now: Some(RestoredSubject::Site),
                 was_absent: false,
+                object: None,
             },
             PolicySubject::Domain(domain) => Located {
                 name: domain.to_string(),
                 now: (now.has_domain(domain)).then(|| RestoredSubject::Domain(domain.clone())),
                 was_absent: !before.has_domain(domain)
                     || recreated.contains(Object::Domain(domain)),
+                object: Some(Object::Domain(domain).key()),
             },
             PolicySubject::Alias(alias) => Located {
                 name: alias.to_string(),
                 now: (now.alias(alias)).map(|_| RestoredSubject::Alias(alias.clone())),
                 was_absent: before.alias(alias).is_none()
                     || recreated.contains(Object::Alias(alias)),
+                object: Some(Object::Alias(alias).key()),
             },
             PolicySubject::Account(id) => self.locate_account(*id)?,
         };
@@ -261,6 +285,7 @@ impl PolicyTransfer<'_> {
                 name: format!("account {id}"),
                 now: None,
                 was_absent: false,
+                object: None,
             });
         };
         // The address may belong to someone else now, who must not inherit a grant.
@@ -273,8 +298,14 @@ impl PolicyTransfer<'_> {
             now: find(self.live)?.map(RestoredSubject::Account),
             was_absent: self.restore.recreated.contains(Object::Account(&record))
                 || find(self.restore.live)?.is_none(),
+            object: Some(Object::Account(&record).key()),
         })
     }
+}
+
+/// Name of a backed-up record in each run of a restore.
+fn item_name(key: &PolicyKey) -> String {
+    format!("{key:?}")
 }
 
 /// Describes a policy record, such as `send-as grant of info@example.org for ann@example.org`.

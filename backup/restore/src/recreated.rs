@@ -6,7 +6,7 @@
 
 use std::{cell::RefCell, collections::BTreeMap};
 
-use mailrook_admin_api::restore_calls;
+use mailrook_admin_api::{PolicyState, RestoredSetting, restore_calls};
 use mailrook_store_api::meta::AccountRecord;
 use mailrook_types::{Address, Domain};
 
@@ -73,10 +73,20 @@ impl<'a> Recreated<'a> {
     /// Reads or sets a mark. Returns `None` if the server keeps no marks, as up to version 0.3.0.
     fn mark(&self, object: Object<'_>, set: Option<bool>) -> Result<Option<bool>, RestoreError> {
         let call = restore_calls::unfinished(object.subject(), object.key(), set);
-        match self.server.send(call) {
-            Err(RestoreError::Refused(why)) if why.contains("unknown variant") => Ok(None),
-            result => result.map(Some),
-        }
+        self.server.send_if_supported(call)
+    }
+
+    /// Gives the objects with these keys a setting. Returns [`PolicyState::Missing`] instead if an
+    /// interrupted run has done so under the same name `item`.
+    pub(super) fn restore_once(
+        &self,
+        user: &Address,
+        objects: Vec<String>,
+        item: String,
+        setting: RestoredSetting,
+    ) -> Result<PolicyState, RestoreError> {
+        let call = restore_calls::setting(user.clone(), objects, item, Box::new(setting));
+        self.server.send_if_supported(call)?.ok_or_else(old_server)
     }
 
     /// Removes the marks. From then on, the objects keep their settings like any other.
@@ -89,6 +99,17 @@ impl<'a> Recreated<'a> {
     }
 }
 
+/// Report line about the setting `what`.
+pub(super) fn state_note(state: PolicyState, what: &str) -> Option<String> {
+    let verb = match state {
+        PolicyState::Unchanged => return None,
+        PolicyState::Restored => "Restored",
+        PolicyState::Changed => "Changed since the backup, and left unchanged",
+        PolicyState::Missing => "Removed since the backup, and not restored",
+    };
+    Some(format!("{verb}: {what}."))
+}
+
 fn old_server() -> RestoreError {
     failed(
         "the running server is older than this command, and cannot recreate an account, alias or \
@@ -98,7 +119,7 @@ fn old_server() -> RestoreError {
 
 impl Object<'_> {
     /// Aliases sort first, and so lose their marks before the account through which they are found.
-    fn key(self) -> String {
+    pub(super) fn key(self) -> String {
         let (rank, name) = match self {
             Object::Alias(alias) => (1, alias.to_lowercase().to_string()),
             Object::Account(record) => (2, origin(record)),

@@ -1,18 +1,23 @@
-//! Restore of the shares and forwarding that lead from and to recreated accounts.
+//! Restore of the shares, forwarding and redirects that lead from and to recreated accounts.
 //!
 //! They come last, because their other end may be recreated by the same restore.
 
-use mailrook_admin_api::{AdminRequest, RestoreStep, RestoredAccount, restore_calls};
+use mailrook_admin_api::{AdminRequest, RestoredAccount, restore_calls};
 use mailrook_store_api::{
     meta::AccountRecord,
-    shard::{AclEntry, Forwarding},
+    shard::{AclEntry, Forwarding, SieveSnapshot},
 };
 use mailrook_types::Address;
 
 use super::{
-    account::AccountRestore, account_state::AccountState, error::RestoreError,
-    live_account::LiveAccount, policies::PolicyReport, shares::PastShares,
-    sieve::current_forwarding,
+    account::AccountRestore,
+    account_state::AccountState,
+    error::RestoreError,
+    live_account::LiveAccount,
+    policies::PolicyReport,
+    redirects::Redirects,
+    shares::PastShares,
+    sieve::{activate_once, current_forwarding, forward_once},
 };
 
 /// Maximum number of restored accounts for which one request searches the forwarding.
@@ -26,6 +31,9 @@ pub(super) struct References {
     /// ACL of each shared mailbox that the account has again.
     acls: Vec<(String, Vec<AclEntry>)>,
     forwarding: Forwarding,
+    /// Name of the active Sieve script.
+    script: Option<String>,
+    redirects: Redirects,
 }
 
 impl References {
@@ -42,16 +50,18 @@ impl References {
                 acls.push((info.name.to_string(), acl));
             }
         }
-        let forwarding = match state.sieve() {
+        let past = match state.sieve() {
             // The restore of the scripts has reported it.
-            Err(RestoreError::Damaged(_)) => Forwarding::default(),
-            result => result?.sieve.forwarding,
+            Err(RestoreError::Damaged(_)) => SieveSnapshot::default(),
+            result => result?,
         };
         Ok(References {
             record: record.clone(),
             address: address.clone(),
             acls,
-            forwarding,
+            script: past.sieve.active_script().map(|info| info.name.clone()),
+            redirects: Redirects::of_active_script(&past),
+            forwarding: past.sieve.forwarding,
         })
     }
 
@@ -66,10 +76,11 @@ impl References {
         for (name, acl) in &self.acls {
             shares.grant(&target, name, acl, report)?;
         }
-        let (forwarding, gone) = current_forwarding(restore, &self.forwarding)?;
+        self.activate_script(restore, report)?;
+        let (forwarding, gone) = current_forwarding(restore, &self.forwarding, true)?;
         for address in gone {
             report.notes.push(format!(
-                "Not restored for {user}: forwarding to {address}, whose account is gone."
+                "Not restored for {user}: forwarding to {address}, whose recipients have changed."
             ));
         }
         if forwarding.targets.is_empty() {
@@ -78,10 +89,34 @@ impl References {
         let (live, _) = target.call(AdminRequest::sieve_show(user.clone()))?;
         if live.forwarding.targets.is_empty() {
             let what = format!("forwarding of {user} {forwarding}");
-            let sent = target.step(RestoreStep::Forwarding { forwarding });
-            report.record(&what, sent.map(|()| vec![what.clone()]))?;
+            report.record_state(&what, forward_once(restore, &self.record, user, forwarding))?;
         }
         Ok(())
+    }
+
+    fn activate_script(
+        &self,
+        restore: &AccountRestore<'_>,
+        report: &mut PolicyReport,
+    ) -> Result<(), RestoreError> {
+        let (Some(name), user) = (&self.script, &self.address) else {
+            return Ok(());
+        };
+        let (live, _) = restore
+            .server
+            .send(AdminRequest::sieve_show(user.clone()))?;
+        if live.scripts.iter().any(|script| script.active) {
+            return Ok(());
+        }
+        let what = format!("{name:?} as the active Sieve script of {user}");
+        if let Some(to) = self.redirects.changed_target(restore)? {
+            report.notes.push(format!(
+                "Not restored, because {to} has new recipients: {what}. Review it, then run \
+                 `mailrook sieve activate`."
+            ));
+            return Ok(());
+        }
+        report.record_state(&what, activate_once(restore, &self.record, user, name))
     }
 }
 

@@ -5,13 +5,17 @@ use std::{
     fmt,
 };
 
-use mailrook_admin_api::AdminRequest;
-use mailrook_store_api::meta::{DomainRecord, PolicySubject, meta_list};
+use mailrook_admin_api::{AdminRequest, PolicyState, RestoredSetting};
+use mailrook_store_api::meta::{AccountRecord, DomainRecord, PolicySubject, meta_list};
 use mailrook_types::{Address, Domain};
 
 use super::{
-    account::AccountRestore, account_state::DirectoryState, counterparts::Counterparts,
-    error::RestoreError, live_directory::LiveDirectory, recreated::Object,
+    account::AccountRestore,
+    account_state::DirectoryState,
+    counterparts::Counterparts,
+    error::RestoreError,
+    live_directory::LiveDirectory,
+    recreated::{Object, state_note},
 };
 
 /// One target of an alias, or a catch-all.
@@ -31,7 +35,8 @@ pub(super) enum RouteSource {
 /// The server's response to adding a [`Route`].
 #[must_use]
 pub(super) enum RouteOutcome {
-    Added,
+    /// The route was added, now or by an interrupted run; contains the line for the report.
+    Done(Option<String>),
     /// The server refused; contains the line for the report.
     Refused(String),
 }
@@ -63,24 +68,47 @@ impl Route {
         matches!(&self.from, RouteSource::CatchAll(domain) if live.catch_all(domain).is_some())
     }
 
-    /// Adds the route to the running cluster.
-    pub(super) fn add(&self, restore: &AccountRestore<'_>) -> Result<RouteOutcome, RestoreError> {
-        let (server, target) = (restore.server, self.target.clone());
-        if let RouteSource::Alias(alias) = &self.from
-            && restore.live.alias(alias).is_none()
-        {
-            restore.recreated.begin(Object::Alias(alias))?;
-        }
-        let added = match self.from.clone() {
-            RouteSource::Alias(alias) => server
-                .send(AdminRequest::alias_add(alias, vec![target]))
-                .map(drop),
+    /// Adds the route to the running cluster. `account` is its target, if that is known.
+    pub(super) fn add(
+        &self,
+        restore: &AccountRestore<'_>,
+        account: Option<&AccountRecord>,
+    ) -> Result<RouteOutcome, RestoreError> {
+        let (recreated, target) = (restore.recreated, &self.target);
+        let (source, setting) = match &self.from {
+            RouteSource::Alias(alias) => {
+                if restore.live.alias(alias).is_none() {
+                    recreated.begin(Object::Alias(alias))?;
+                }
+                let setting = RestoredSetting::Alias {
+                    alias: alias.clone(),
+                };
+                (Object::Alias(alias), setting)
+            }
             RouteSource::CatchAll(domain) => {
-                server.send(AdminRequest::domain_catch_all(domain, Some(target)))
+                let setting = RestoredSetting::CatchAll {
+                    domain: domain.clone(),
+                };
+                (Object::Domain(domain), setting)
+            }
+        };
+        let past = restore.directory.account(target)?;
+        let account = account.or(past.as_deref()).map(Object::Account);
+        // An alias vanishes with its last target, so the account's mark is the one that lasts.
+        let object = account
+            .filter(|of| recreated.contains(*of))
+            .unwrap_or(source);
+        let added = match setting {
+            RestoredSetting::CatchAll { domain } if !recreated.contains(object) => {
+                let call = AdminRequest::domain_catch_all(domain, Some(target.clone()));
+                restore.server.send(call).map(|()| PolicyState::Restored)
+            }
+            setting => {
+                recreated.restore_once(target, vec![object.key()], self.to_string(), setting)
             }
         };
         match added {
-            Ok(()) => Ok(RouteOutcome::Added),
+            Ok(state) => Ok(RouteOutcome::Done(state_note(state, &self.to_string()))),
             Err(RestoreError::Refused(why)) => Ok(RouteOutcome::Refused(format!("{self}: {why}"))),
             Err(error) => Err(error),
         }

@@ -4,7 +4,7 @@
 //! A recreated mailbox gets its shares back. For any other, a restore lists those that are missing,
 //! and adds no mail if the ACL has additional readers.
 
-use mailrook_admin_api::{AdminRequest, MailboxShare, ShareGrantee};
+use mailrook_admin_api::{AdminRequest, MailboxShare, PolicyState, RestoredSetting, ShareGrantee};
 use mailrook_store_api::{
     delegation::{AccountShares, Share},
     meta::{AccountRecord, PolicyKind, PolicySelection, PolicySubject, meta_list, meta_query},
@@ -21,6 +21,7 @@ use super::{
     error::{RestoreError, damaged},
     live_account::{LiveAccount, UNFINISHED},
     policies::PolicyReport,
+    recreated::Object,
 };
 
 /// Shares of a backed-up account, with grantees by their current addresses.
@@ -29,6 +30,8 @@ pub(super) struct PastShares<'a> {
     names: CurrentNames,
     counterparts: Counterparts<'a>,
     grants: AccountShares,
+    /// Key of the owner as an [`Object`].
+    object: String,
     /// Current address of the account that receives the mail.
     destination: Address,
     /// True if `anyone` means the same domain at the destination.
@@ -50,6 +53,7 @@ impl<'a> PastShares<'a> {
             names,
             counterparts: Counterparts::load(restore)?,
             grants: past_grants(restore.directory, record.id)?,
+            object: Object::Account(record).key(),
             destination: destination.clone(),
             account_readers: Vec::new(),
         };
@@ -133,9 +137,24 @@ impl<'a> PastShares<'a> {
             if live.iter().all(|share| share.with != with) {
                 let rights = entry.rights.to_string();
                 let what = format!("share of {name} of {owner} for {with} ({rights})");
-                let call =
-                    AdminRequest::mailbox_share(owner.clone(), mailbox.to_owned(), with, rights);
-                report.record(&what, target.call(call).map(|_| vec![what.clone()]))?;
+                let mailbox = mailbox.to_owned();
+                // A repeated restore discards an unfinished mailbox with its shares.
+                let state = if mailbox.ends_with(UNFINISHED) {
+                    let call = AdminRequest::mailbox_share(owner.clone(), mailbox, with, rights);
+                    target.call(call).map(|_| PolicyState::Restored)
+                } else {
+                    let item = format!("share for {:?} of {name}", entry.grantee);
+                    let setting = RestoredSetting::Share {
+                        mailbox,
+                        with,
+                        rights,
+                    };
+                    let objects = vec![self.object.clone()];
+                    self.restore
+                        .recreated
+                        .restore_once(owner, objects, item, setting)
+                };
+                report.record_state(&what, state)?;
             }
         }
         Ok(())

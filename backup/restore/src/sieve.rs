@@ -6,11 +6,11 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::{
-    AccountSieveInfo, AdminCall, AdminRequest, ForwardingInfo, RestoreReply, RestoreStep,
+    AccountSieveInfo, AdminRequest, ForwardingInfo, PolicyState, RestoreStep, RestoredSetting,
     ScriptOwner, SieveScriptInfo, VacationInfo,
 };
 use mailrook_store_api::{
-    meta::meta_query,
+    meta::{AccountRecord, SharedScript, meta_query},
     shard::{AccountSieve, Forwarding, SieveSnapshot},
 };
 use mailrook_types::{Address, Domain, Timestamp};
@@ -19,10 +19,12 @@ use super::{
     account::AccountRestore,
     account_report::AccountReport,
     account_state::AccountState,
-    counterparts::Counterparts,
+    counterparts::{Counterparts, Recipients},
     error::{RestoreError, damaged},
     live_account::LiveAccount,
     losses::Losses,
+    recreated::Object,
+    redirects::Redirects,
 };
 
 /// Number of characters of a script name kept before a suffix is appended, so that the name stays
@@ -32,6 +34,7 @@ const NAME_CHARS_MAX: usize = 100;
 /// Sieve restore of one account.
 pub(super) struct SieveTransfer<'a> {
     pub(super) restore: &'a AccountRestore<'a>,
+    pub(super) record: &'a AccountRecord,
     pub(super) target: &'a LiveAccount<'a>,
     /// True if the account is recreated, or would be without `--dry-run`.
     pub(super) is_new: bool,
@@ -54,6 +57,7 @@ impl SieveTransfer<'_> {
         };
         let live = self.live_sieve()?;
         self.add_scripts(&past, &live.scripts)?;
+        self.activate(&past, &live.scripts)?;
         self.set_settings(&past.sieve, &live)
     }
 
@@ -78,7 +82,8 @@ impl SieveTransfer<'_> {
             !self.restore.selection.is_everything() || self.restore.into_folder.is_some();
         let past_names = Vec::from_iter(past.sieve.scripts.iter().map(|info| info.name.as_str()));
         for info in &past.sieve.scripts {
-            let Some(name) = restored_name(&info.name, &hex(info.digest), live, &past_names) else {
+            let Some(mut name) = restored_name(&info.name, &hex(info.digest), live, &past_names)
+            else {
                 continue;
             };
             let mut what = format!("Sieve script {:?}", info.name);
@@ -87,15 +92,48 @@ impl SieveTransfer<'_> {
                 self.report.notes.push(note);
                 continue;
             }
+            let missing = || damaged(format!("the backup has no text for {what}"));
+            let text = past.text(info.id).ok_or_else(missing)?;
             if name != info.name {
                 what += &format!(" as {name:?}, alongside the newer script");
+            } else if !self.is_new
+                && let Some(to) = Redirects::of_script(text).changed_target(self.restore)?
+            {
+                // The active script may include the original name.
+                name = suffixed_name(&name, &hex(info.digest));
+                what += &format!(" as {name:?}, because {to} has new recipients");
             }
-            let missing = || damaged(format!("the backup has no text for {what}"));
-            let script = STANDARD.encode(past.text(info.id).ok_or_else(missing)?);
+            let (target, script) = (self.target, STANDARD.encode(text));
             self.report.creates = true;
-            self.send(&what, self.step(RestoreStep::Script { name, script }))?;
+            self.send(&what, || target.step(RestoreStep::Script { name, script }))?;
         }
         Ok(())
+    }
+
+    fn activate(
+        &mut self,
+        past: &SieveSnapshot,
+        live: &[SieveScriptInfo],
+    ) -> Result<(), RestoreError> {
+        let Some(info) = past.sieve.active_script() else {
+            return Ok(());
+        };
+        let (restore, record, target) = (self.restore, self.record, self.target);
+        // It is then activated with the references, because a target may be restored next.
+        let is_deferred = match self.is_new {
+            true => Redirects::of_active_script(past)
+                .changed_target(restore)?
+                .is_some(),
+            false => self.is_recreated,
+        };
+        let digest = hex(info.digest);
+        if is_deferred || live.iter().any(|now| now.active && now.digest == digest) {
+            return Ok(());
+        }
+        let what = format!("{:?} as the active Sieve script", info.name);
+        self.change_setting(&what, || {
+            activate_once(restore, record, &target.address, &info.name)
+        })
     }
 
     fn set_settings(
@@ -103,19 +141,8 @@ impl SieveTransfer<'_> {
         past: &AccountSieve,
         live: &AccountSieveInfo,
     ) -> Result<(), RestoreError> {
-        let address = &self.target.address;
-        if let Some(info) = past.active_script() {
-            let digest = hex(info.digest);
-            if !live
-                .scripts
-                .iter()
-                .any(|now| now.active && now.digest == digest)
-            {
-                let (address, name) = (address.clone(), Some(info.name.clone()));
-                let what = format!("{:?} as the active Sieve script", info.name);
-                self.change_setting(&what, AdminRequest::sieve_activate(address, name))?;
-            }
-        }
+        let (restore, record, target) = (self.restore, self.record, self.target);
+        let address = &target.address;
         let vacation = VacationInfo {
             enabled: past.vacation.is_enabled,
             from: past.vacation.from.map(Timestamp::rfc3339),
@@ -127,9 +154,12 @@ impl SieveTransfer<'_> {
         if vacation != live.vacation && (vacation.enabled || self.is_new) {
             let state = if vacation.enabled { "on" } else { "off" };
             let call = AdminRequest::vacation_set(address.clone(), vacation);
-            self.change_setting(&format!("vacation reply ({state})"), call)?;
+            self.change_setting(&format!("vacation reply ({state})"), || {
+                restore.server.send(call)
+            })?;
         }
-        let (mut forwarding, gone) = current_forwarding(self.restore, &past.forwarding)?;
+        let (mut forwarding, gone) =
+            current_forwarding(restore, &past.forwarding, self.is_recreated)?;
         if self.is_new && self.restore.dry_run {
             forwarding.targets.extend(gone);
         } else if self.is_recreated && !(self.is_new && gone.is_empty()) {
@@ -138,13 +168,17 @@ impl SieveTransfer<'_> {
         }
         if forwarding != live.forwarding && !forwarding.targets.is_empty() {
             let what = format!("forwarding {forwarding}");
-            self.change_setting(&what, self.step(RestoreStep::Forwarding { forwarding }))?;
+            self.change_setting(&what, || forward_once(restore, record, address, forwarding))?;
         }
         Ok(())
     }
 
     /// Changes a setting of a recreated account. For an existing account, reports the difference.
-    fn change_setting<T>(&mut self, what: &str, call: AdminCall<T>) -> Result<(), RestoreError> {
+    fn change_setting<T>(
+        &mut self,
+        what: &str,
+        call: impl FnOnce() -> Result<T, RestoreError>,
+    ) -> Result<(), RestoreError> {
         if self.is_new {
             return self.send(what, call);
         }
@@ -153,17 +187,17 @@ impl SieveTransfer<'_> {
         Ok(())
     }
 
-    fn step(&self, step: RestoreStep) -> AdminCall<RestoreReply> {
-        AdminRequest::restore(self.target.address.clone(), step)
-    }
-
     /// Sends a call unless this is a dry run, and reports the outcome.
-    fn send<T>(&mut self, what: &str, call: AdminCall<T>) -> Result<(), RestoreError> {
+    fn send<T>(
+        &mut self,
+        what: &str,
+        call: impl FnOnce() -> Result<T, RestoreError>,
+    ) -> Result<(), RestoreError> {
         if self.restore.dry_run {
             self.report.notes.push(format!("Missing: {what}."));
             return Ok(());
         }
-        match self.restore.server.send(call) {
+        match call() {
             Ok(_) => self.report.notes.push(format!("Restored: {what}.")),
             Err(RestoreError::Refused(why)) => self.report.losses.push(format!("{what}: {why}")),
             Err(error) => return Err(error),
@@ -172,17 +206,52 @@ impl SieveTransfer<'_> {
     }
 }
 
+/// Activates the script of a recreated account, unless an earlier run has done so.
+pub(super) fn activate_once(
+    restore: &AccountRestore<'_>,
+    record: &AccountRecord,
+    user: &Address,
+    name: &str,
+) -> Result<PolicyState, RestoreError> {
+    let (objects, name) = (vec![Object::Account(record).key()], name.to_owned());
+    let setting = RestoredSetting::ActiveScript { name };
+    restore
+        .recreated
+        .restore_once(user, objects, "active script".to_owned(), setting)
+}
+
+/// Sets the forwarding of a recreated account, unless an earlier run has done so.
+pub(super) fn forward_once(
+    restore: &AccountRestore<'_>,
+    record: &AccountRecord,
+    user: &Address,
+    forwarding: ForwardingInfo,
+) -> Result<PolicyState, RestoreError> {
+    let objects = vec![Object::Account(record).key()];
+    let setting = RestoredSetting::Forwarding { forwarding };
+    restore
+        .recreated
+        .restore_once(user, objects, "forwarding".to_owned(), setting)
+}
+
 /// Returns a backed-up forwarding with current addresses, and the targets whose accounts are gone.
+/// For a recreated account, the latter include aliases that are gone or have new recipients.
 pub(super) fn current_forwarding(
     restore: &AccountRestore<'_>,
     past: &Forwarding,
+    is_recreated: bool,
 ) -> Result<(ForwardingInfo, Vec<Address>), RestoreError> {
     let counterparts = Counterparts::load(restore)?;
     let (mut targets, mut gone) = (Vec::new(), Vec::new());
     for target in &past.targets {
         let current = match past.binding(target) {
             Some(binding) => counterparts.bound_target(binding)?,
-            None => counterparts.target(target)?,
+            None => match counterparts.target(target)? {
+                Some(same) if is_recreated && same == *target => {
+                    (counterparts.recipients(target)? == Recipients::Known).then_some(same)
+                }
+                other => other,
+            },
         };
         match current {
             Some(address) => targets.push(address),
@@ -193,45 +262,85 @@ pub(super) fn current_forwarding(
     Ok((ForwardingInfo { targets, keep_copy }, gone))
 }
 
-/// Adds the Sieve scripts that a domain lacks. A script that has changed is only reported.
+/// Adds the Sieve scripts that a domain lacks. A script that has changed is only reported. Returns
+/// those with a target that has new recipients, because the old ones may be restored next.
 pub(super) fn restore_domain_scripts(
     restore: &AccountRestore<'_>,
     domain: &Domain,
     losses: &mut Losses,
-) -> Result<(), RestoreError> {
+) -> Result<Vec<SharedScript>, RestoreError> {
     let past = restore
         .directory
         .read(meta_query::shared_scripts(Some(domain.clone())))?;
     let domain = restore.live.primary_domain(domain);
     let (server, owner) = (restore.server, ScriptOwner::Domain(domain.clone()));
     let live = match !past.is_empty() && restore.live.has_domain(domain) {
-        true => server.send(AdminRequest::sieve_list(owner.clone()))?,
+        true => server.send(AdminRequest::sieve_list(owner))?,
         false => Vec::new(),
     };
+    let mut deferred = Vec::new();
     for script in past {
         let what = format!("Sieve script {:?} of {domain}", script.name);
         let verb = match live.iter().find(|now| now.name == script.name) {
             Some(now) if now.digest == blake3::hash(&script.text).to_string() => continue,
             Some(_) => "Changed since the backup, and left unchanged",
             None if restore.dry_run => "Missing",
-            None => match server.send(AdminRequest::sieve_put(
-                owner.clone(),
-                script.name,
-                STANDARD.encode(script.text),
-            )) {
-                Ok(_) => "Restored",
-                Err(RestoreError::Refused(why)) => {
-                    losses.add(domain, format!("{what}: {why}"));
-                    continue;
+            None => {
+                if put_domain_script(restore, domain, &script, losses)?.is_some() {
+                    deferred.push(script);
                 }
-                Err(error) => return Err(error),
-            },
+                continue;
+            }
         };
         restore
             .observer
             .notes(domain, &[format!("{verb}: {what}.")]);
     }
+    Ok(deferred)
+}
+
+/// Adds the scripts that [`restore_domain_scripts`] has returned. A domain has no inactive scripts,
+/// so one that still has new recipients is reported with its text.
+pub(super) fn restore_deferred_scripts(
+    restore: &AccountRestore<'_>,
+    domain: &Domain,
+    scripts: Vec<SharedScript>,
+    losses: &mut Losses,
+) -> Result<(), RestoreError> {
+    for script in scripts {
+        if let Some(to) = put_domain_script(restore, domain, &script, losses)? {
+            let (name, text) = (&script.name, String::from_utf8_lossy(&script.text));
+            let loss = format!(
+                "Sieve script {name:?}, because {to} has new recipients. Review it, and add it \
+                 with `mailrook sieve put`: {text:?}"
+            );
+            losses.add(domain, loss);
+        }
+    }
     Ok(())
+}
+
+/// Stores a script, or else returns a target of it that has new recipients.
+fn put_domain_script(
+    restore: &AccountRestore<'_>,
+    domain: &Domain,
+    script: &SharedScript,
+    losses: &mut Losses,
+) -> Result<Option<Address>, RestoreError> {
+    if let Some(to) = Redirects::of_script(&script.text).changed_target(restore)? {
+        return Ok(Some(to));
+    }
+    let what = format!("Sieve script {:?} of {domain}", script.name);
+    let owner = ScriptOwner::Domain(domain.clone());
+    let call = AdminRequest::sieve_put(owner, script.name.clone(), STANDARD.encode(&script.text));
+    match restore.server.send(call) {
+        Ok(_) => restore
+            .observer
+            .notes(domain, &[format!("Restored: {what}.")]),
+        Err(RestoreError::Refused(why)) => losses.add(domain, format!("{what}: {why}")),
+        Err(error) => return Err(error),
+    }
+    Ok(None)
 }
 
 /// Returns the name under which a script from the backup is added, or `None` if the account already
@@ -242,8 +351,7 @@ fn restored_name(
     live: &[SieveScriptInfo],
     past_names: &[&str],
 ) -> Option<String> {
-    let stem: String = name.chars().take(NAME_CHARS_MAX).collect();
-    let suffixed = format!("{stem}-restored-{digest:.8}");
+    let suffixed = suffixed_name(name, digest);
     // The same text under a new name is a rename. Under another name of the backup, it is a
     // different script, which an `include` of this one would not find.
     let is_same = |now: &str| now == name || now == suffixed || !past_names.contains(&now);
@@ -257,6 +365,11 @@ fn restored_name(
         return Some(name.to_owned());
     }
     Some(suffixed)
+}
+
+fn suffixed_name(name: &str, digest: &str) -> String {
+    let stem: String = name.chars().take(NAME_CHARS_MAX).collect();
+    format!("{stem}-restored-{digest:.8}")
 }
 
 fn hex(digest: [u8; 32]) -> String {

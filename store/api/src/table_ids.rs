@@ -90,6 +90,8 @@ table_ids! {
     METRIC_HISTORY = SharedTableId(42);
     /// Progress of folder restores, and the lease of the running restore: `admin/server`.
     FOLDER_RESTORES = SharedTableId(45);
+    /// Settings that unfinished restores have applied: `admin/server`.
+    RESTORE_RECEIPTS = SharedTableId(46);
 }
 
 const fn ascend(ids: &[SharedTableId]) -> bool {

@@ -1,7 +1,8 @@
 //! Mail that comes back from a backup.
 
 use mailrook_admin_api::{
-    AdminClientError, AdminReply, AdminRequest, RestoreBatch, RestoreReply, RestoreStep,
+    AdminClientError, AdminReply, AdminRequest, PolicyState, RestoreBatch, RestoreReply,
+    RestoreStep, RestoredSetting,
 };
 use mailrook_store_api::{
     PreparedMessage,
@@ -242,4 +243,30 @@ async fn staged_account_is_a_problem_until_it_is_renamed() {
         .ask(json!({"command": "account-rename", "from": USER, "to": "b@example.test"}))
         .await;
     assert_eq!(crate::unfinished_restores(&server.twin).await, []);
+}
+
+#[tokio::test]
+async fn setting_returns_once_for_each_recreated_object() {
+    let server = with_account().await;
+    let alias = Address::parse("team@example.test").unwrap();
+    let add = RestoreStep::Setting {
+        objects: vec!["owner".to_owned(), "target".to_owned()],
+        item: "team".to_owned(),
+        setting: Box::new(RestoredSetting::Alias {
+            alias: alias.clone(),
+        }),
+    };
+    for object in ["owner", "target"] {
+        let (object, set) = (object.to_owned(), Some(true));
+        step(&server, RestoreStep::Unfinished { object, set }).await;
+        let first = step(&server, add.clone()).await;
+        assert_eq!(first, RestoreReply::Policy(PolicyState::Restored));
+        let revoke = json!({"command": "alias-remove", "address": alias, "targets": [USER]});
+        server.ask(revoke).await;
+        let second = step(&server, add.clone()).await;
+        assert_eq!(second, RestoreReply::Policy(PolicyState::Missing));
+        let address = alias.clone();
+        let reached = step(&server, RestoreStep::Recipients { address }).await;
+        assert_eq!(reached, RestoreReply::Recipients(Vec::new()));
+    }
 }

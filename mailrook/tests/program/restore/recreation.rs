@@ -11,7 +11,7 @@ use std::{
     thread,
 };
 
-use super::{USER, append, content, login, shares, start_with_user};
+use super::{USER, append, content, login, put_script, shares, start_with_user};
 use crate::{
     by_hand::{Machines, Node},
     harness::{mailrook, outcome},
@@ -56,6 +56,7 @@ fn site_state(node: &Node) -> String {
          domain dkim list alias.test --json
          alias list --json
          rule list --json
+         journal list --json
          account send-as list --json
          share list --account alice@example.test --mailboxes --json
          share list --account cy@other.test --mailboxes --json",
@@ -115,6 +116,20 @@ fn relay_without_marks(listener: UnixListener, server: &Path) {
         let request = request.replace("\"unfinished\"", "\"unheard-of\"");
         let mut upstream = UnixStream::connect(server).unwrap();
         upstream.write_all(request.as_bytes()).unwrap();
+        client.write_all(&read_http(&upstream)).unwrap();
+    }
+}
+
+/// Relays requests until the restore is about to remove its marks.
+fn relay_until_the_end(listener: UnixListener, server: &Path) {
+    loop {
+        let (mut client, _) = listener.accept().unwrap();
+        let request = read_http(&client);
+        if request.is_empty() || String::from_utf8_lossy(&request).contains("\"set\":false") {
+            return;
+        }
+        let mut upstream = UnixStream::connect(server).unwrap();
+        upstream.write_all(&request).unwrap();
         client.write_all(&read_http(&upstream)).unwrap();
     }
 }
@@ -184,11 +199,13 @@ fn interrupted_restores_end_as_one_whole_restore_does() {
          account forward set cy@other.test alice@example.test
          account forward set alice@example.test bob@example.test
          account forward set bob@example.test bob@far.test
+         journal add alice@example.test --domain example.test
          account disable bob@example.test",
     );
     let before = site_state(node);
     let remove = format!(
         "{back_up}
+         journal remove alice@example.test --domain example.test
          account remove alice@example.test --yes
          account remove bob@example.test --yes
          domain alias remove alias.test --yes
@@ -235,6 +252,7 @@ fn interrupted_restores_end_as_one_whole_restore_does() {
 }
 
 #[test]
+#[ignore = "needs --long"]
 fn shares_return_with_a_mailbox_or_account_but_not_to_successors() {
     let mut machines = Machines::new(1);
     let (back_up, from) = start(&mut machines);
@@ -276,4 +294,55 @@ fn shares_return_with_a_mailbox_or_account_but_not_to_successors() {
     assert_eq!(run(node, "alias list --json"), aliases);
     assert!(!run(node, "account send-as list").contains("team@"));
     assert!(!super::sieve(node).to_string().contains("di@"));
+}
+
+#[test]
+fn repeated_restore_gives_nothing_to_successors_or_revoked_grantees() {
+    let mut machines = Machines::new(1);
+    let (back_up, from) = start(&mut machines);
+    let node = &machines.nodes[0];
+    run(
+        node,
+        "account add bob@example.test --no-password
+         account add cy@example.test --no-password
+         alias add team@example.test cy@example.test
+         alias add desk@example.test bob@example.test
+         alias add info@example.test alice@example.test
+         account send-as add bob@example.test alice@example.test
+         share add alice@example.test bob@example.test read --mailbox Staff
+         account forward set alice@example.test team@example.test desk@example.test",
+    );
+    put_script(node, USER, "rules", r#"redirect "cy@example.test";"#);
+    let lines = format!(
+        "{back_up}
+         account remove alice@example.test --yes
+         account remove cy@example.test --yes
+         account add cy@example.test --no-password
+         alias add team@example.test cy@example.test"
+    );
+    run(node, &lines);
+    let restore = format!("restore account {USER} {from}");
+    assert_ne!(run_relayed(node, &restore, relay_until_the_end).0, 0);
+    assert_eq!(shares(node), ["Staff:bob@example.test"]);
+
+    let said = login(node).tagged("e", "DELETEACL Staff bob@example.test");
+    assert!(said.contains("e OK"), "{said}");
+    run(
+        node,
+        "account send-as remove bob@example.test alice@example.test
+         alias remove info@example.test alice@example.test",
+    );
+    let said = run(node, &restore);
+    assert!(!said.contains("Restored:"), "{said}");
+    assert!(
+        said.contains("cy@example.test has new recipients"),
+        "{said}"
+    );
+    assert!(shares(node).is_empty());
+    let sieve = super::sieve(node);
+    assert_eq!(sieve["scripts"][0]["active"], false, "{sieve}");
+    assert_eq!(
+        sieve["forwarding"]["targets"],
+        serde_json::json!(["desk@example.test"])
+    );
 }
