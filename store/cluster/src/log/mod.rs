@@ -107,6 +107,8 @@ pub enum RaftLogRecordKey {
     /// Position and membership of the flushed state at the last purge, with which Raft can start
     /// if the tables do not open.
     Flushed,
+    /// Entries that a sole replica has skipped, and the last one that it may have acknowledged.
+    Skips,
 }
 
 impl RaftLogRecordKey {
@@ -116,6 +118,7 @@ impl RaftLogRecordKey {
             RaftLogRecordKey::LastPurged => b"purged",
             RaftLogRecordKey::InstallingSnapshot => b"installing",
             RaftLogRecordKey::Flushed => b"flushed",
+            RaftLogRecordKey::Skips => b"skips",
         }
     }
 }

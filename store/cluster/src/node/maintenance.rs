@@ -393,7 +393,7 @@ impl Maintenance<'_> {
                 return false;
             }
             // The failure has made the replica log-only.
-            Err(_) if !group.is_sole_voter() => return false,
+            Err(_) if !group.is_sole_holder() => return false,
             Err(error) => {
                 group.stop(&format!("flushing failed: {error}"));
                 return false;

@@ -51,7 +51,7 @@ pub(super) struct OpenedDataDir {
     pub(super) groups: BTreeMap<ShardId, GroupHardState>,
 }
 
-/// Opens the directory. Tables that do not open are an error unless the node `has_others`.
+/// Opens the directory. See [`separate_damaged`] for tables that do not open.
 pub(super) fn open_data_dir(
     options: &NodeOptions,
     environment: NodeEnvironment,
@@ -113,6 +113,9 @@ pub(super) fn open_data_dir(
         &*store,
         &groups,
     ));
+    if !has_others && let Some((shard, cause)) = damaged.pop_first() {
+        return Err(damage_error(&dir.group_path(shard), cause));
+    }
     states.sort_by_key(|(shard, _)| *shard);
     save_votes(&dir, &*store, &hard_state)?;
     if options.network.is_some() {
@@ -148,8 +151,8 @@ pub(super) fn open_data_dir(
     })
 }
 
-/// Separates out the replicas with damaged data. On a standalone node, damage is an error, because
-/// no peer can replace the data.
+/// Separates out the replicas with damaged data. A standalone node starts without a damaged shard,
+/// but not without the meta group, nor if a database is missing, as after an incomplete copy.
 fn separate_damaged(
     opened: Vec<StateOpenResult>,
     has_others: bool,
@@ -157,12 +160,16 @@ fn separate_damaged(
     let mut states = Vec::new();
     let mut damaged = BTreeMap::new();
     for (shard, opened) in opened {
+        let is_present_shard =
+            |path: &Path| shard != ShardId::META && path.join("CURRENT").exists();
         let cause = match opened {
             Ok(state) => {
                 states.push((shard, state));
                 continue;
             }
-            Err(NodeOpenError::Damaged { path, what, .. }) if has_others => {
+            Err(NodeOpenError::Damaged { path, what, .. })
+                if has_others || is_present_shard(&path) =>
+            {
                 format!("{} is damaged: {what}", path.display())
             }
             // RocksDB reports EIO only as text. Errors such as wrong permissions need an operator.

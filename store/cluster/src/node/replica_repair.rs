@@ -1,7 +1,7 @@
 //! Decides when a replica with failed or damaged tables is reopened, and when it is rebuilt.
 //!
 //! Reopening comes first, because it cures any passing error and costs only a replay of the log.
-//! If damage recurs, or the scrub has confirmed it, the tables are rebuilt from the leader's.
+//! If damage recurs, or the scrub has confirmed it, the tables are rebuilt from another replica's.
 //! Neither step involves the controller or a membership change, so both work for the meta group,
 //! and for several replicas of a group at once. See `docs/design/storage.md`.
 
@@ -73,7 +73,7 @@ pub enum RepairStage {
     /// The tables are reopened as soon as the disk allows it.
     #[default]
     Reopening,
-    /// The leader is sending its state.
+    /// The leader, or a damaged leader's learner, is sending its state.
     Rebuilding,
     /// There is no leader with intact tables, or it runs a release that cannot send them.
     NoSource,
@@ -86,7 +86,7 @@ impl RepairStage {
     pub(super) fn clause(self) -> &'static str {
         match self {
             RepairStage::Reopening => "it is being reopened",
-            RepairStage::Rebuilding => "it is being rebuilt from the leader's replica",
+            RepairStage::Rebuilding => "it is being rebuilt from an intact replica",
             RepairStage::NoSource => "no leader with intact tables has offered to rebuild it",
             RepairStage::NoSpace => "there is not enough disk space to rebuild it",
         }
@@ -100,7 +100,8 @@ impl fmt::Display for RepairStage {
 }
 
 impl Node {
-    /// Returns the running replicas whose tables have failed or are damaged.
+    /// Returns the running replicas whose tables have failed or are damaged, and the sole replicas
+    /// that damage keeps stopped.
     pub fn repairs(&self) -> Vec<ReplicaRepair> {
         let repair = |group: &Arc<RaftGroup>| {
             let state = group.state();
@@ -113,8 +114,12 @@ impl Node {
             })
         };
         let groups = self.inner.groups();
-        let running = (groups.iter()).filter(|group| group.is_running() || group.is_restarting());
-        running.filter_map(repair).collect()
+        let listed = groups.iter().filter(|group| {
+            let stage = self.inner.repair_stage(group.shard());
+            let is_lost = group.is_sole_holder() && stage == RepairStage::NoSource;
+            group.is_running() || group.is_restarting() || is_lost
+        });
+        listed.filter_map(repair).collect()
     }
 }
 
@@ -238,7 +243,9 @@ impl RepairAttempts {
         let needs_rebuild = self.needs_rebuild(group);
         group.state().set_rebuilding(needs_rebuild);
         drop(blocked);
-        if !needs_rebuild {
+        if self.is_beyond_repair(group) {
+            self.stage = RepairStage::NoSource;
+        } else if !needs_rebuild {
             self.stage = RepairStage::Reopening;
         } else if self.next_request_at.is_none_or(|at| at <= Instant::now()) {
             self.stage = inner.request_rebuild(group).await;
@@ -254,6 +261,14 @@ impl RepairAttempts {
         let suspension = group.state().suspension();
         suspension.is_some_and(|suspension| suspension.is_damage)
             || matches!(self.error, Some(NodeOpenError::Damaged { .. }))
+    }
+
+    /// True if damage has stopped a group's only replica again after each reopening.
+    fn is_beyond_repair(&self, group: &RaftGroup) -> bool {
+        group.is_sole_holder()
+            && self.has_met_damage(group)
+            && self.damaged_reopenings >= DAMAGED_REOPENINGS_MAX
+            && matches!(self.error, None | Some(NodeOpenError::Damaged { .. }))
     }
 
     fn needs_rebuild(&self, group: &RaftGroup) -> bool {
@@ -305,9 +320,9 @@ impl NodeInner {
         stages.get(&shard).copied().unwrap_or_default()
     }
 
-    /// Asks the leader for its state, if the disk can hold it beside the damaged tables.
+    /// Asks another replica for its state, if the disk can hold it beside the damaged tables.
     async fn request_rebuild(&self, group: &RaftGroup) -> RepairStage {
-        if group.is_only_replica() && group.is_sole_voter() {
+        if group.is_sole_holder() {
             return RepairStage::NoSource;
         }
         let state = Arc::clone(&group.state);

@@ -42,7 +42,7 @@ impl NodeInner {
         let (inner, replica) = (Arc::clone(self), Arc::clone(&old));
         let opened = run_blocking(move || inner.reopen_tables(&replica)).await;
         let opened = opened.map_err(|error| failure(shard, error))?;
-        if opened.is_err() && (old.is_running() || old.is_sole_voter()) {
+        if opened.is_err() && (old.is_running() || old.is_sole_holder()) {
             return opened.map(drop);
         }
         old.stop_for_restart().await;
@@ -71,7 +71,8 @@ impl NodeInner {
         Err(error)
     }
 
-    /// Closes the tables of `old`, and opens them again. This fails while they still have a reader.
+    /// Closes the tables of `old`, which cancels their readers, and opens them again. This fails
+    /// until the last reader has returned.
     fn reopen_tables(&self, old: &RaftGroup) -> Result<GroupStateStore, NodeOpenError> {
         let (shard, before) = (old.shard(), old.state());
         // The log contains whatever the final flush fails to write.
@@ -84,7 +85,7 @@ impl NodeInner {
             false => OpenMode::Existing,
         };
         let state = open_state(&self.state_engine, &self.dir, shard, mode)?;
-        if old.is_sole_voter() {
+        if old.is_sole_holder() {
             return Ok(state);
         }
         // Checked before Raft stops: a restart at every attempt would keep resetting the election timer.

@@ -41,6 +41,10 @@ const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Time within which a flush starts, unless RocksDB has stopped its background work.
 const FLUSH_START_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Time without a running flush after which a background error is attributed to the flush. The
+/// compactions of a damaged database fail every second, also while a flush waits for its thread.
+const FLUSH_START_GRACE: Duration = Duration::from_millis(500);
+
 /// A group's RocksDB database. Each read sees the latest data.
 pub(crate) struct RocksDbStore {
     pub(super) db: DB,
@@ -240,6 +244,10 @@ impl RocksDbStore {
         })
     }
 
+    pub(super) fn is_closed(&self) -> bool {
+        self.closed.load(Ordering::Acquire)
+    }
+
     /// Number of failed flushes and compactions.
     fn background_errors(&self) -> Result<u64, KvError> {
         let errors = self.db.property_int_value(BACKGROUND_ERRORS);
@@ -272,11 +280,11 @@ impl RocksDbStore {
             if remaining == 0 {
                 return Ok(());
             }
-            if has_failed {
+            if has_failed && idle_since.elapsed() >= FLUSH_START_GRACE {
                 let cause = format!("{} cannot be written", self.db.path().display());
                 return Err(KvError::Full(cause));
             }
-            if self.closed.load(Ordering::Acquire) || idle_since.elapsed() >= FLUSH_START_TIMEOUT {
+            if self.is_closed() || idle_since.elapsed() >= FLUSH_START_TIMEOUT {
                 return Err(KvError::Engine("RocksDB has stopped flushing".into()));
             }
             std::thread::sleep(FLUSH_POLL_INTERVAL);

@@ -7,7 +7,7 @@
 
 use std::{cell::Cell, ops::ControlFlow};
 
-use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, SkipVisitor};
+use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, ScanStep, SkipVisitor};
 use rocksdb::{DB, ErrorKind, ReadOptions, ReadTier, SnapshotWithThreadMode};
 
 use super::{
@@ -88,6 +88,16 @@ impl<'a> RocksDbView<'a> {
         options
     }
 
+    /// Fails once the store is closed: a reader would keep it from being opened again.
+    fn check_open(&self) -> Result<(), KvError> {
+        match self.store.is_closed() {
+            true => Err(KvError::Engine(
+                "the group's database was closed during a read".into(),
+            )),
+            false => Ok(()),
+        }
+    }
+
     fn check<T>(&self, result: Result<T, rocksdb::Error>) -> Result<T, KvError> {
         result.map_err(|error| {
             if error.kind() == ErrorKind::Incomplete {
@@ -100,6 +110,7 @@ impl<'a> RocksDbView<'a> {
 
 impl ReadView for RocksDbView<'_> {
     fn get(&self, space: KeySpace, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
+        self.check_open()?;
         let store = self.store;
         let read = || {
             let options = match (&self.snapshot, self.policy) {
@@ -147,6 +158,7 @@ impl ReadView for RocksDbView<'_> {
             ScanDirection::Backward => iterator.seek_to_last(),
         }
         while let Some((key, value)) = iterator.item() {
+            self.check_open()?;
             if visit(key, value).is_break() {
                 return Ok(());
             }
@@ -175,8 +187,15 @@ impl ReadView for RocksDbView<'_> {
             empty_ranges: &self.store.empty_ranges,
             moment: self.moment,
         };
-        self.check(scan.run(visit, self.read_options(), |options| {
-            self.store.db.raw_iterator_cf_opt(&handle, options)
-        }))
+        let mut visit_while_open = |key: &[u8], value: &[u8]| match self.store.is_closed() {
+            true => ScanStep::Stop,
+            false => visit(key, value),
+        };
+        self.check(
+            scan.run(&mut visit_while_open, self.read_options(), |options| {
+                self.store.db.raw_iterator_cf_opt(&handle, options)
+            }),
+        )?;
+        self.check_open()
     }
 }

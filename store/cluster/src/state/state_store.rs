@@ -61,7 +61,7 @@ pub trait StateStore: ReadView + Any + Send + Sync {
     /// Fails if files cannot be written.
     fn flush(&self) -> Result<(), KvError>;
 
-    /// Stops background work.
+    /// Stops background work, and cancels readers.
     fn close(&self);
 
     /// Calls `visit` with a snapshot.

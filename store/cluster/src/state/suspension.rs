@@ -60,6 +60,12 @@ impl GroupStateStore {
         self.suspension().is_some()
     }
 
+    /// Applied index of a suspended store, after any commit that began before the suspension.
+    pub(crate) fn final_index(&self) -> u64 {
+        let _writing = self.writing.lock();
+        self.applied_index()
+    }
+
     /// Suspends the store if a write failed. RocksDB resumes by itself only after a full disk.
     pub(super) fn check_write<T>(&self, written: Result<T, KvError>) -> Result<T, KvError> {
         if let Err(error @ (KvError::Damaged(_) | KvError::Engine(_))) = &written {
@@ -142,7 +148,7 @@ mod tests {
             let mut batch = KvWriteBatch::default();
             batch.put(KeySpace::Detail, b"marker".to_vec(), vec![1]);
             state.commit(batch, at(index)).unwrap();
-            // A compaction that fails at this moment is taken for a failed flush.
+            // A flush that starts late, just as a compaction fails, is taken for a failed one.
             assert!(matches!(state.flush(), Ok(_) | Err(KvError::Full(_))));
         };
         write(&fresh(dir.path()), 1);

@@ -7,11 +7,12 @@ use futures::{FutureExt, future::BoxFuture};
 use mailrook_kv::{
     BodyKeyDecoder, KeySpace, KvError, ReadView, ScanDirection, SkipVisitor, WorkEstimate,
 };
-use mailrook_types::{NodeId, ShardId};
+use mailrook_types::{NodeId, ReplicaCapabilities, ReplicaData, ShardId};
 use openraft::{ServerState, async_runtime::watch::WatchReceiver, error::ClientWriteError};
 use tokio::sync::oneshot;
 
 use super::{
+    TableCondition,
     raft_group::{RaftGroup, in_flight_kib},
     types::{CommandOutcome, LogCommand, ProposalResponder},
 };
@@ -182,6 +183,21 @@ impl ConsensusGroup for RaftGroup {
         !self.is_serving()
     }
 
+    fn capabilities(&self) -> ReplicaCapabilities {
+        let is_lagging = self.state.applied_index() < self.leader_commits.due_index();
+        ReplicaCapabilities {
+            is_voter: self.voters().contains(&self.network.node_id()),
+            is_running: self.is_running(),
+            is_current: !is_lagging || self.is_leader(),
+            data: match self.table_condition() {
+                TableCondition::Unusable => ReplicaData::Unusable,
+                TableCondition::Damaged => ReplicaData::DamagedTables,
+                _ if self.state.damage.needs_repair() => ReplicaData::DamagedBodies,
+                TableCondition::Intact => ReplicaData::Intact,
+            },
+        }
+    }
+
     fn shutdown(&self) -> BoxFuture<'_, ()> {
         async {
             self.shut_down.get_or_init(|| self.shut_down_once()).await;
@@ -334,6 +350,10 @@ impl RaftGroup {
     ) -> Result<(), GroupError> {
         let damage = match (visited, damage) {
             (Ok(()), None) => return Ok(()),
+            // Closing the tables has cancelled the read.
+            (Ok(()), Some(Damage::IoError(cause))) if self.state.store().is_err() => {
+                return Err(GroupError::Stopped { cause });
+            }
             // The reader has the error, and no other replica could do better.
             (Ok(()), Some(Damage::IoError(_))) if self.is_sole_voter() => return Ok(()),
             (Ok(()), Some(Damage::IoError(cause))) => {
@@ -349,7 +369,7 @@ impl RaftGroup {
             }
         };
         let cause = damage.to_string();
-        if !self.is_sole_voter() {
+        if !self.is_sole_holder() {
             self.state.report_damage(damage);
             return Err(GroupError::AwaitsRepair { cause });
         }
@@ -357,6 +377,18 @@ impl RaftGroup {
         tracing::error!(shard = %self.shard, cause, "part of the mail store is damaged, and there is no other replica. Intact data is still \
          served. Check the disk's health, and restore the lost data from a backup");
         Err(GroupError::Damaged { cause })
+    }
+
+    /// Records that the entries which a sole replica's failed tables left pending were never
+    /// acknowledged, so that the next start may skip them.
+    async fn save_high_water(&self) -> std::io::Result<()> {
+        if self.is_sole_holder() && self.state.is_suspended() {
+            let state = Arc::clone(&self.state);
+            let applied_index = run_blocking(move || state.final_index()).await?;
+            self.log.track_applies(applied_index);
+            self.log.save_skips().await?;
+        }
+        Ok(())
     }
 
     async fn shut_down_once(&self) {
@@ -372,6 +404,9 @@ impl RaftGroup {
             tracing::warn!(shard = %self.shard, %error, "Raft did not shut down cleanly");
         }
         self.replica_state.stop("Raft has shut down");
+        if let Err(error) = self.save_high_water().await {
+            tracing::warn!(shard = %self.shard, %error, "cannot record the last applied entry");
+        }
         // Wait for any running transfer to close its staging store.
         drop(self.receiving.lock().await);
         let state = Arc::clone(&self.state);

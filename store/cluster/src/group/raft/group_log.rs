@@ -20,6 +20,7 @@ use tokio::sync::Notify;
 use super::{
     log_cache::LogTailCache,
     replica_state::ReplicaState,
+    skip_ledger::SkipLedger,
     types::{Entry, LogId, RaftTypes, StoredMembership, Vote, to_saved_vote},
 };
 use crate::{
@@ -66,6 +67,7 @@ pub(crate) struct GroupLog {
     durable_advanced: Arc<Notify>,
     /// Source of the record [`RaftLogRecordKey::Flushed`].
     state: Weak<GroupStateStore>,
+    pub(super) skips: Arc<Mutex<SkipLedger>>,
 }
 
 /// Guard returned by [`GroupLog::defer_deletion`].
@@ -132,6 +134,11 @@ impl GroupLog {
             cache: LogTailCache::new(cache_bytes_max),
             append_number: 0,
         };
+        let skips = SkipLedger::load(
+            store.read_record(group, RaftLogRecordKey::Skips).as_deref(),
+            vote.map_or(0, |vote| vote.leader_id.term),
+            inner.last.map_or(0, |id| id.index),
+        );
         let log = GroupLog {
             shard,
             shared,
@@ -142,6 +149,7 @@ impl GroupLog {
             })),
             durable_advanced: Arc::default(),
             state: Weak::new(),
+            skips: Arc::new(Mutex::new(skips)),
             inner: Arc::new(Mutex::new(inner)),
         };
         // A crash may have occurred between writing the purge record and compacting. After a
@@ -227,6 +235,20 @@ impl GroupLog {
         .await
     }
 
+    /// Starts or prolongs the tracking in the [`SkipLedger`], without saving it.
+    pub(super) fn track_applies(&self, applied_index: u64) {
+        let last_index = self.last().map_or(0, |id| id.index);
+        self.skips.lock().track(applied_index, last_index);
+    }
+
+    /// Makes the [`SkipLedger`] durable.
+    pub(super) async fn save_skips(&self) -> Result<(), RaftLogError> {
+        let term = self.inner.lock().vote.map_or(0, |vote| vote.leader_id.term);
+        let record = self.skips.lock().encode(term);
+        self.write_record(RaftLogRecordKey::Skips, record, None)
+            .await
+    }
+
     async fn write_record(
         &self,
         key: RaftLogRecordKey,
@@ -302,7 +324,8 @@ impl GroupLog {
     }
 
     /// Reads the entries from `after` (exclusive) to `last`: at least one, and up to `bytes_max`.
-    /// Returns `None` if the first has been deleted.
+    /// Returns `None` if the first has been deleted. A skipped command is returned as a blank entry,
+    /// or a restore would apply it.
     pub(crate) fn read_after(
         &self,
         after: u64,
@@ -311,10 +334,17 @@ impl GroupLog {
     ) -> Result<Option<Vec<Entry>>, RaftLogError> {
         let read = self.read_entries(after + 1..last + 1, bytes_max);
         // Check after the read, because the log may be purged concurrently.
-        if after < last && self.is_purged(after + 1) {
-            return self.read_retained(after, last, bytes_max);
+        let mut entries = match after < last && self.is_purged(after + 1) {
+            true => self.read_retained(after, last, bytes_max)?,
+            false => Some(read?),
+        };
+        let skips = self.skips.lock();
+        for entry in entries.iter_mut().flatten() {
+            if skips.is_skipped(entry.log_id.index) {
+                entry.payload = EntryPayload::Blank;
+            }
         }
-        read.map(Some)
+        Ok(entries)
     }
 
     /// Like [`GroupLog::read_after`], for purged entries whose deletion was deferred.

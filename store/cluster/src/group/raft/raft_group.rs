@@ -21,6 +21,7 @@ use tokio::sync::{OnceCell, Semaphore, broadcast};
 use super::{
     catch_up::{CatchUpProgress, CatchUpTraffic, CommitMonitor},
     group_log::GroupLog,
+    leader_commits::LeaderCommits,
     log_clock::{ClockCorrection, LogClock, WallClock},
     peer_contact_gate::PeerContactGate,
     read_barrier::ReadBarrier,
@@ -126,6 +127,7 @@ pub(crate) struct RaftGroup {
     /// the last transfer, until log replication has advanced past it.
     pub(super) receiving: tokio::sync::Mutex<Option<Option<LogId>>>,
     pub(super) catch_up: CatchUpProgress,
+    pub(super) leader_commits: LeaderCommits,
     pub(super) clients: ReplicaClientFactory,
     /// Tasks that send the state to damaged replicas.
     pub(super) state_senders: parking_lot::Mutex<BTreeMap<NodeId, tokio::task::JoinHandle<()>>>,
@@ -251,7 +253,7 @@ fn in_flight_kib_max(group_count: usize) -> u32 {
 impl RaftGroup {
     /// Starts the replica.
     ///
-    /// On return, a sole voter is either leader with all committed entries applied, or stopped
+    /// On return, a sole voter is either leader with all committed entries applied, log-only, or stopped
     /// because it failed to become leader. Any other replica may not know its leader yet.
     pub(crate) async fn start(options: RaftGroupOptions) -> Result<Arc<RaftGroup>, GroupError> {
         let group = Arc::new(RaftGroup::build(&options).await?);
@@ -336,6 +338,7 @@ impl RaftGroup {
             snapshot_request: parking_lot::Mutex::default(),
             receiving: tokio::sync::Mutex::new(Some(position)),
             catch_up: CatchUpProgress::default(),
+            leader_commits: LeaderCommits::default(),
             clients,
             state_senders: parking_lot::Mutex::default(),
             leader_bytes_at_discard: AtomicU64::new(u64::MAX),
@@ -411,6 +414,11 @@ impl RaftGroup {
     /// True if no other replica can take over.
     pub(crate) fn is_sole_voter(&self) -> bool {
         self.raft.voter_ids().eq([self.network.node_id().0])
+    }
+
+    /// True if this replica is the only voter, and there is no learner to rebuild its tables from.
+    pub(crate) fn is_sole_holder(&self) -> bool {
+        self.replica_state.is_only_replica()
     }
 
     /// Once the replica stops, transfers its leadership and withdraws it from elections.
@@ -558,7 +566,7 @@ impl RaftGroup {
     pub(crate) fn is_restarting(&self) -> bool {
         let replica = &self.replica_state;
         self.state.is_suspended()
-            && !replica.is_sole_voter()
+            && !self.is_sole_holder()
             && !replica.is_stale()
             && replica
                 .stopped_for()
@@ -586,6 +594,12 @@ impl RaftGroup {
     pub(crate) fn stop(&self, cause: &str) {
         tracing::error!(shard = %self.shard, cause, "a replica was stopped after an error");
         self.replica_state.stop(cause);
+    }
+
+    /// Stops the replica without a restart, so that the controller replaces it.
+    pub(crate) fn stop_for_replacement(&self, cause: &str) {
+        tracing::error!(shard = %self.shard, cause, "a replica was stopped, and will be replaced");
+        self.replica_state.stop_stale(cause);
     }
 
     /// Purges the log, including entries that were flushed before startup. openraft treats those as

@@ -1,6 +1,6 @@
-//! Requests between replicas for rebuilding damaged tables from the leader's.
+//! Requests between replicas for rebuilding damaged tables from intact ones.
 //!
-//! The damaged replica asks the leader for its state, which arrives as a
+//! The damaged replica asks the leader for its state, or a learner if it leads. The state arrives as a
 //! [`catch_up`](super::catch_up) into an empty staging store. The replica's log and vote are not
 //! touched, so it counts towards the quorum throughout.
 
@@ -14,12 +14,22 @@ use serde::{Deserialize, Serialize};
 use tokio::{sync::MutexGuard, time::Instant};
 
 use super::{
-    peer_calls, raft_group::RaftGroup, snapshot::SnapshotSource, types::LogId, wire::RaftResponse,
+    peer_calls,
+    raft_group::RaftGroup,
+    snapshot::SnapshotSource,
+    snapshot_protocol::SnapshotOffer,
+    types::{LogId, Vote},
+    wire::{RaftResponse, WireVote},
 };
-use crate::{GroupError, simulation::run_blocking};
+use crate::{ConsensusGroup, GroupError, simulation::run_blocking};
 
 /// Timeout for a request that needs no work from the peer.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time without progress after which a replica is not following the log: more than a heartbeat.
+const REPLICATION_IDLE: Duration = Duration::from_secs(2);
+
+const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Condition of a replica's tables, from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -67,17 +77,38 @@ impl RaftGroup {
         self.receiving.try_lock().ok()
     }
 
-    /// Asks the leader to send its state. Returns true if it agreed.
+    /// Asks another replica to send its state. Returns true if one agreed.
     pub(crate) async fn request_state(&self) -> bool {
-        let Some(leader) = self.other_leader() else {
-            return false;
+        let sources = match self.other_leader() {
+            Some(leader) => vec![leader],
+            None => self.following_learners(),
         };
-        let call = peer_calls::send_state(self.shard);
-        self.call_peer(leader, call).await == Some(true)
+        for source in sources {
+            let call = peer_calls::send_state(self.shard);
+            if self.call_peer(source, call).await == Some(true) {
+                return true;
+            }
+        }
+        false
     }
 
-    /// Starts sending the state to a member, unless that is under way. Returns false if this
-    /// replica is not an intact leader.
+    /// Returns the learners that this leader can bring up to date from its log alone.
+    fn following_learners(&self) -> Vec<NodeId> {
+        let status = self.status();
+        let following = status.progress.iter().filter(|peer| {
+            status.learners.contains(&peer.node) && peer.matched_index >= status.purged_index
+        });
+        following.map(|peer| NodeId(peer.node)).collect()
+    }
+
+    /// True if `node`, which has this vote, follows this leader's log as a learner.
+    pub(super) fn is_own_learner(&self, node: NodeId, vote: WireVote) -> bool {
+        self.replica_state.is_in_term(&Vote::from(vote))
+            && self.following_learners().contains(&node)
+    }
+
+    /// Starts sending the state to a member, unless that is under way. Returns false unless this
+    /// replica is intact, and one of the two is the leader.
     pub(crate) fn send_state(self: &Arc<Self>, to: NodeId) -> bool {
         let (vote, is_member) = {
             let metrics = self.raft.metrics();
@@ -85,7 +116,8 @@ impl RaftGroup {
             let membership = metrics.membership_config.membership();
             (metrics.vote, membership.get_node(&to.0).is_some())
         };
-        if !is_member || !self.is_leader() || self.table_condition() != TableCondition::Intact {
+        let involves_leader = self.is_leader() || self.other_leader() == Some(to);
+        if !is_member || !involves_leader || self.table_condition() != TableCondition::Intact {
             return false;
         }
         let mut senders = self.state_senders.lock();
@@ -110,9 +142,35 @@ impl RaftGroup {
         true
     }
 
-    /// Installs rebuilt tables that end at `last`. openraft installs a snapshot only if it is ahead
-    /// of the committed entries, but this replica has kept up with the log.
-    pub(super) async fn install_rebuilt(&self, last: LogId) -> io::Result<()> {
+    /// Installs rebuilt tables, and returns this replica's vote.
+    ///
+    /// They go through openraft only if the log cannot reach them. It panics if a snapshot purges
+    /// committed entries that it has yet to pass to the state machine (openraft issue 2116).
+    pub(super) async fn install_rebuilt(
+        &self,
+        from: NodeId,
+        offer: &SnapshotOffer,
+    ) -> io::Result<WireVote> {
+        let last = LogId::from(offer.last);
+        let positions = || {
+            let committed = self.raft.metrics().borrow_watched().local_committed;
+            (self.log.last(), committed)
+        };
+        if !log_reaches(last, positions).await {
+            let vote = self
+                .install_folder(from, offer, self.state.rebuild_folder())
+                .await?;
+            if self.state.is_rebuilt() {
+                return Ok(vote);
+            }
+        }
+        self.install_committed(last).await?;
+        let vote = self.raft.metrics().borrow_watched().vote;
+        Ok(WireVote::from(&vote))
+    }
+
+    /// Installs rebuilt tables that end at `last`, which this replica must have committed.
+    async fn install_committed(&self, last: LogId) -> io::Result<()> {
         let committed = self
             .raft
             .with_raft_state(|state| state.local_committed().copied());
@@ -142,5 +200,46 @@ impl RaftGroup {
 
     async fn call_peer<T>(&self, node: NodeId, call: Call<Bytes, RaftResponse, T>) -> Option<T> {
         peer_calls::send(&*self.network, node, call, Instant::now() + CALL_TIMEOUT).await
+    }
+}
+
+/// Waits for the commit of `last` for as long as replication makes progress, and returns true if
+/// the log has that entry. `positions` returns the log's last entry and its last committed one.
+async fn log_reaches(last: LogId, positions: impl Fn() -> (Option<LogId>, Option<LogId>)) -> bool {
+    let ((mut end, mut committed), mut advanced_at) = (positions(), Instant::now());
+    while committed < Some(last) {
+        if advanced_at.elapsed() >= REPLICATION_IDLE {
+            return end.is_some_and(|end| end.leader_id == last.leader_id && end >= last);
+        }
+        tokio::time::sleep(COMMIT_POLL_INTERVAL).await;
+        let latest = positions();
+        if latest != (end, committed) {
+            (end, committed) = latest;
+            advanced_at = Instant::now();
+        }
+    }
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::log_id;
+
+    #[tokio::test(start_paused = true)]
+    async fn rebuilt_tables_are_no_snapshot_for_a_replica_that_follows_the_log() {
+        // The log grows by an entry a second up to `end`, and the commit index is one behind.
+        for (term, end, expected) in [(2, 20, true), (2, 10, true), (2, 9, false), (1, 10, false)] {
+            let start = Instant::now();
+            let positions = || {
+                let index = (start.elapsed().as_secs() + 1).min(end);
+                (
+                    Some(log_id(term, 1, index)),
+                    Some(log_id(term, 1, index - 1)),
+                )
+            };
+            let reaches = log_reaches(log_id(2, 1, 10), positions).await;
+            assert_eq!(reaches, expected, "term {term}, end {end}");
+        }
     }
 }

@@ -135,6 +135,12 @@ impl From<KvError> for ApplyFailure {
     }
 }
 
+impl From<io::Error> for ApplyFailure {
+    fn from(error: io::Error) -> ApplyFailure {
+        ApplyFailure::Failed(error.to_string())
+    }
+}
+
 impl GroupStateMachine {
     /// Applies an entire batch, and responds to the proposers.
     ///
@@ -159,7 +165,7 @@ impl GroupStateMachine {
                 self.complete_part(batch, outcome).await;
                 Ok(())
             }
-            Err(ApplyFailure::Damaged { cause, .. }) if !self.replica_state.is_sole_voter() => {
+            Err(ApplyFailure::Damaged { cause, .. }) if !self.replica_state.is_only_replica() => {
                 self.leave_in_log(batch, &KvError::Damaged(cause));
                 Ok(())
             }
@@ -169,21 +175,42 @@ impl GroupStateMachine {
             {
                 Err(io::Error::other(cause))
             }
-            Err(ApplyFailure::Tables(cause)) if !self.replica_state.is_sole_voter() => {
+            Err(ApplyFailure::Tables(cause)) if !self.replica_state.is_only_replica() => {
                 self.leave_in_log(batch, &KvError::Engine(cause));
                 Ok(())
             }
             Err(ApplyFailure::Damaged { .. }) => {
+                self.save_high_water().await?;
                 self.apply_skipping_damaged(std::mem::take(batch)).await
+            }
+            Err(failure @ ApplyFailure::Tables(_)) => {
+                self.save_high_water().await?;
+                Err(self.stop_replica(&last, failure))
             }
             Err(failure) => Err(self.stop_replica(&last, failure)),
         }
+    }
+
+    /// Records that the pending entries were never acknowledged, so that they can be skipped after a
+    /// restart. The shutdown does so for a stopped replica, whose successor may be running by now.
+    async fn save_high_water(&self) -> Result<(), io::Error> {
+        self.log.track_applies(self.state.applied_index());
+        if self.replica_state.stop_cause().is_none() {
+            self.log.save_skips().await?;
+        }
+        Ok(())
     }
 
     /// Makes the replica log-only, and passes over a batch, so that Raft goes on. The entries stay in
     /// the log, which is purged only up to the flushed state, and are replayed after the repair.
     fn leave_in_log(&self, batch: &mut Vec<Responder>, error: &KvError) {
         self.state.suspend(error);
+        // The start of a sole voter waits until it has reached the end of its log.
+        if let Some((last, _)) = batch.last()
+            && self.replica_state.is_sole_voter()
+        {
+            self.replica_state.record_applied(&last.log_id);
+        }
         for (entry, responder) in batch.drain(..) {
             // A command's responder is dropped, so its proposer retries on the next leader.
             if let (EntryPayload::Membership(_), Some(responder)) = (entry.payload, responder) {
@@ -244,6 +271,9 @@ impl GroupStateMachine {
 
     /// Stops the replica after an unrecoverable failure to apply a batch.
     fn stop_replica(&self, last: &LogId, failure: ApplyFailure) -> io::Error {
+        if let ApplyFailure::Damaged { cause, .. } = &failure {
+            self.state.suspend(&KvError::Damaged(cause.clone()));
+        }
         let (ApplyFailure::DiskFull(cause)
         | ApplyFailure::Damaged { cause, .. }
         | ApplyFailure::Tables(cause)
@@ -258,9 +288,9 @@ impl GroupStateMachine {
     ///
     /// A command is skipped only if no other replica has its entry, because the replicas would
     /// otherwise diverge. A replica that is added later is initialized from a snapshot
-    /// ([`RaftGroup::add_learner`](super::raft_group::RaftGroup::add_learner)). A replayed command
-    /// is never skipped, because it may already have been acknowledged: the proposer must still be
-    /// waiting on this node.
+    /// ([`RaftGroup::add_learner`](super::raft_group::RaftGroup::add_learner)). The command must
+    /// also be unacknowledged: its proposer is still waiting, or the
+    /// [`skip_ledger`](super::skip_ledger) proves it.
     async fn apply_skipping_damaged(&self, batch: Vec<Responder>) -> Result<(), io::Error> {
         // Stack of sub-batches, with the next one on top.
         let mut pending = vec![batch];
@@ -275,10 +305,7 @@ impl GroupStateMachine {
                     continue;
                 }
                 Err(ApplyFailure::Damaged { position, cause })
-                    if batch[position].1.is_some()
-                        && self
-                            .replica_state
-                            .is_only_holder(batch[position].0.log_id.index) =>
+                    if self.may_skip(&batch[position]) =>
                 {
                     (position, cause)
                 }
@@ -302,27 +329,25 @@ impl GroupStateMachine {
         Ok(())
     }
 
+    fn may_skip(&self, (entry, proposer): &Responder) -> bool {
+        let index = entry.log_id.index;
+        let may_be_acknowledged = self.log.skips.lock().may_be_acknowledged(index);
+        // A follower may be replaying a membership in which its node was alone.
+        let is_leader = self.replica_state.led_for_ms().is_some();
+        (proposer.is_some() || !may_be_acknowledged)
+            && is_leader
+            && self.replica_state.is_only_holder(index)
+    }
+
     /// Marks an entry as applied without applying its changes. The state is flushed, because later
     /// commands are executed as if the entry had never existed.
     async fn skip_entry(&self, entry: &Entry, cause: &str) -> Result<(), io::Error> {
         tracing::error!(shard = %self.shard(), entry = entry.log_id.index, cause, "skipping a command because the data that it needs is damaged and there is no other \
          replica. Restore the data from a backup");
-        let mut applied = self.state.applied();
-        applied.log_id = Some(entry.log_id);
         let mut space_wait = None;
         loop {
-            let (state, applied) = (Arc::clone(&self.state), applied.clone());
-            let replica_state = Arc::clone(&self.replica_state);
-            let skipped = run_blocking(move || {
-                let index = applied.log_id.map_or(0, |id| id.index);
-                // Any replica added from now on receives a snapshot taken after this entry.
-                let committed = replica_state
-                    .run_as_only_holder(index, || state.commit(KvWriteBatch::default(), applied));
-                committed.ok_or_else(|| KvError::Damaged(REPLICA_BEING_ADDED.into()))??;
-                state.flush()
-            });
-            match skipped.await?.map_err(ApplyFailure::from) {
-                Ok(_) => break,
+            match self.write_skip(entry.log_id).await {
+                Ok(()) => break,
                 Err(ApplyFailure::DiskFull(cause)) if !self.reserve.is_stopped() => {
                     self.wait_for_space(&mut space_wait, &cause).await;
                 }
@@ -333,12 +358,41 @@ impl GroupStateMachine {
         Ok(())
     }
 
+    async fn write_skip(&self, id: LogId) -> Result<(), ApplyFailure> {
+        let mut applied = self.state.applied();
+        applied.log_id = Some(id);
+        let (machine, deleted_index) = (self.clone(), self.log.deleted_index());
+        let committed = run_blocking(move || {
+            // Any replica added from now on receives a snapshot taken after this entry.
+            machine.replica_state.run_as_only_holder(id.index, || {
+                machine
+                    .log
+                    .skips
+                    .lock()
+                    .record_skip(id.index, deleted_index);
+                machine.state.commit(KvWriteBatch::default(), applied)
+            })
+        });
+        (committed.await?).ok_or_else(|| KvError::Damaged(REPLICA_BEING_ADDED.into()))??;
+        self.log.save_skips().await.map_err(io::Error::from)?;
+        let state = Arc::clone(&self.state);
+        run_blocking(move || state.flush()).await??;
+        Ok(())
+    }
+
     fn shard(&self) -> ShardId {
         self.log.shard()
     }
 
     /// Applies a part of a batch on this thread or, if that would take long, again on another.
     async fn apply_commands(&self, batch: &[Responder]) -> Result<BatchResult, ApplyFailure> {
+        if self.state.damage.table_damage().is_some() && self.replica_state.is_only_replica() {
+            self.log.track_applies(self.state.applied_index());
+        }
+        let is_tracking = self.log.skips.lock().is_tracking();
+        if is_tracking {
+            return self.apply_tracked(batch).await;
+        }
         let is_large = match self.try_apply(batch)? {
             InlineApply::Applied(outcome) => return Ok(outcome),
             InlineApply::NeedsDisk => false,
@@ -346,8 +400,19 @@ impl GroupStateMachine {
         };
         let machine = self.clone();
         let entries: Vec<Entry> = batch.iter().map(|(entry, _)| entry.clone()).collect();
-        let applied = run_blocking(move || machine.apply_blocking(&entries, is_large)).await;
-        applied.map_err(|error| ApplyFailure::Failed(error.to_string()))?
+        run_blocking(move || machine.commit(machine.execute_blocking(&entries, is_large)?)).await?
+    }
+
+    /// Applies a part of a batch, and raises the high-water mark before any reader can see it.
+    async fn apply_tracked(&self, batch: &[Responder]) -> Result<BatchResult, ApplyFailure> {
+        let machine = self.clone();
+        let entries: Vec<Entry> = batch.iter().map(|(entry, _)| entry.clone()).collect();
+        let part = run_blocking(move || machine.execute_blocking(&entries, false)).await??;
+        let indexes = batch[0].0.log_id.index..=part.applied.index();
+        self.log.skips.lock().raise(indexes);
+        self.log.save_skips().await.map_err(io::Error::from)?;
+        let machine = self.clone();
+        run_blocking(move || machine.commit(part)).await?
     }
 
     fn try_apply(&self, batch: &[Responder]) -> Result<InlineApply, ApplyFailure> {
@@ -367,27 +432,32 @@ impl GroupStateMachine {
     }
 
     /// `is_large` is true if the first command is already known to be large.
-    fn apply_blocking(
+    fn execute_blocking(
         &self,
         entries: &[Entry],
         is_large: bool,
-    ) -> Result<BatchResult, ApplyFailure> {
+    ) -> Result<ExecutedPart, ApplyFailure> {
         let operation = &self.state.timers.apply.start();
         let tables = self.state.store()?;
         let view = ProgressView {
             view: &*tables,
             operation,
         };
-        let part = if !is_large && let Some(part) = self.execute_small(&view, entries.iter())? {
-            part
-        } else {
-            self.progress.record_large_command();
-            let unlimited = CostLimitedView::new(&view, u32::MAX);
-            let part = catch_panic(|| self.execute(&unlimited, entries.iter().take(1)))?;
+        if !is_large && let Some(part) = self.execute_small(&view, entries.iter())? {
+            return Ok(part);
+        }
+        self.progress.record_large_command();
+        let unlimited = CostLimitedView::new(&view, u32::MAX);
+        catch_panic(|| self.execute(&unlimited, entries.iter().take(1)))
+    }
+
+    /// Writes an executed part. The call blocks.
+    fn commit(&self, part: ExecutedPart) -> Result<BatchResult, ApplyFailure> {
+        let operation = self.state.timers.apply.start();
+        if part.outcome.cost > COMMAND_COST_MAX {
             let keys = u32::try_from(part.writes.len()).unwrap_or(u32::MAX);
             operation.allow(COMMIT_TIME_MAX.min(COMMIT_TIME_PER_KEY * keys));
-            part
-        };
+        }
         self.state.commit(part.writes, part.applied)?;
         Ok(part.outcome)
     }

@@ -6,17 +6,20 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mailrook_kv::KeySpace;
-use mailrook_types::ShardId;
+use mailrook_kv::{KeySpace, KvError};
+use mailrook_types::{NodeId, ShardId};
 
 use super::{
-    data_dirs::copy_dir,
+    data_dirs::{copy_dir, image_of},
     machine::{DELETE, READ_FIRST, command, count},
+    scrub::until,
     start,
     test_cluster::{Cluster, ONE, TIMEOUT},
     try_start,
 };
-use crate::{ConsensusGroup, GroupError, Node, NodeOpenError, QuorumRecovery};
+use crate::{
+    CommittedEntries, ConsensusGroup, GroupError, Node, NodeOpenError, QuorumRecovery, RepairStage,
+};
 
 const BODY_BYTES: usize = 4096;
 
@@ -146,15 +149,6 @@ async fn later_replica_also_lacks_skipped_commands() {
         matches!(left_out, Err(GroupError::Damaged { .. })),
         "{left_out:?}"
     );
-    // All replicas would have the damage, and would stop where this one continues.
-    for _ in 0..2 {
-        let other = cluster.other_than(lone);
-        let added = cluster.nodes[&lone].add_learner(ONE, other).await;
-        assert!(
-            matches!(added, Err(GroupError::Refused { .. })),
-            "{added:?}"
-        );
-    }
     cluster.put(ONE, 1, b"in place of what is damaged").await;
     cluster.add_voters(ONE).await;
     cluster.put(ONE, 2, b"after").await;
@@ -163,6 +157,49 @@ async fn later_replica_also_lacks_skipped_commands() {
         let applied = cluster.group(id, ONE).read(|state| count(state).unwrap());
         assert_eq!(applied.unwrap(), 3, "{id}");
     }
+}
+
+/// Starts two nodes, of which one has the only replica. Returns it, and its blob file with two bodies.
+async fn lone_replica() -> (Cluster, NodeId, PathBuf) {
+    let cluster = Cluster::new(1, |_| {}).await;
+    for key in [1, 2] {
+        cluster.put(ONE, key, &body(key)).await;
+    }
+    let lone = cluster.leader(ONE).await;
+    let replica = cluster.nodes[&lone].inner.group(ONE).unwrap();
+    replica.state().flush().unwrap();
+    let blob = table_files(&cluster.path(lone), &[".blob"]).remove(0);
+    (cluster, lone, blob)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn second_replica_is_refused_if_a_file_is_missing() {
+    let (cluster, lone, blob) = lone_replica().await;
+    fs::remove_file(blob).unwrap();
+    for _ in 0..2 {
+        let added = cluster.nodes[&lone].add_learner(ONE, cluster.other_than(lone)).await;
+        assert!(matches!(added, Err(GroupError::Refused { .. })), "{added:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn second_replica_names_a_damaged_body_until_a_donor_has_it() {
+    let (mut cluster, lone, blob) = lone_replica().await;
+    flip(&blob, BODY_BYTES / 2);
+    let (other, position) = (cluster.other_than(lone), cluster.commit_position(ONE).await);
+    cluster.nodes[&other].add_replica(ONE, position).await.unwrap();
+    cluster.nodes[&lone].add_learner(ONE, other).await.unwrap();
+    cluster.wait_for_value(ONE, 2, &body(2)).await;
+    cluster.stop(other).await;
+    cluster.start(other).await;
+    let scrubbers = super::scrub::Scrubbers::start(cluster.nodes.values());
+    let damage = || scrubbers.report(other).damage;
+    assert_eq!(damage().unwrap().chunk_keys, [1_u64.to_be_bytes()]);
+    let donor = cluster.nodes[&lone].inner.group(ONE).unwrap();
+    donor.state().rewrite_chunk(&1_u64.to_be_bytes(), Some(body(1)), None).unwrap();
+    super::scrub::until("the repair", || damage().is_none()).await;
+    assert_eq!(read(&*cluster.group(other, ONE), 1).unwrap(), body(1));
+    scrubbers.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -237,22 +274,20 @@ async fn damaged_data_is_never_served() {
             Some(part) => flip(&file, fs::metadata(&file).unwrap().len() as usize / part),
             None => fs::remove_file(&file).unwrap(),
         }
-        match try_start(dir.path()).await {
-            Ok(node) => {
-                opened += 1;
-                let group = node.group(ONE).unwrap();
-                whole(&*group);
-                let other = node.group(ShardId(2)).unwrap();
-                other.propose(command(1, b"x")).await.unwrap();
-                drop((group, other));
-                node.shutdown().await;
-            }
+        let node = start(dir.path()).await;
+        let group = node.group(ONE).unwrap();
+        if group.is_stopped() {
             // The damaged file records the last applied entry.
-            Err(error) => {
-                refused += 1;
-                assert!(matches!(error, NodeOpenError::Damaged { .. }), "{error}");
-            }
+            refused += 1;
+            read(&*group, 0).unwrap_err();
+        } else {
+            opened += 1;
+            whole(&*group);
         }
+        let other = node.group(ShardId(2)).unwrap();
+        other.propose(command(1, b"x")).await.unwrap();
+        drop((group, other));
+        node.shutdown().await;
     }
     assert!(
         opened > refused,
@@ -312,7 +347,7 @@ async fn tables_that_do_not_open_are_rebuilt() {
         }
         cluster.start(id).await;
         cluster.put(ONE, 2, b"meanwhile").await;
-        super::scrub::until(missing, || cluster.nodes[&id].repairs().is_empty()).await;
+        until(missing, || cluster.nodes[&id].repairs().is_empty()).await;
         cluster.wait_for_value(ONE, 1, b"before").await;
         cluster.wait_for_value(ONE, 2, b"meanwhile").await;
     }
@@ -333,4 +368,180 @@ async fn single_node_without_a_manifest_is_refused() {
     }
     recovery.recover(ONE, None).unwrap_err();
     recovery.close();
+}
+
+/// Starts a single node with a damaged body, and returns a command that needs that body.
+async fn with_damaged_body() -> (tempfile::TempDir, Node, bytes::Bytes) {
+    let dir = stopped().await;
+    let blob = table_files(dir.path(), &[".blob"]).remove(0);
+    flip(&blob, 5 * (BODY_BYTES + 40) + BODY_BYTES / 2);
+    let node = start(dir.path()).await;
+    let group = node.group(ONE).unwrap();
+    let damaged = KEYS.into_iter().find(|key| read(&*group, *key).is_err());
+    (
+        dir,
+        node,
+        command(READ_FIRST, &damaged.unwrap().to_be_bytes()),
+    )
+}
+
+async fn until_serving(node: &Node) {
+    until("the restart", || !node.group(ONE).unwrap().is_stopped()).await;
+}
+
+async fn until_beyond_repair(node: &Node) {
+    until("the report", || {
+        let repairs = node.repairs();
+        (repairs.iter()).any(|repair| repair.shard == ONE && repair.stage == RepairStage::NoSource)
+    })
+    .await;
+    assert!(node.group(ONE).unwrap().is_stopped());
+    let other = node.group(ShardId(2)).unwrap();
+    other.propose(command(1, b"x")).await.unwrap();
+}
+
+/// Damages the footer or the first block of the tables whose column family's name has this prefix.
+fn damage_tables(dir: &Path, family: &str, in_footer: bool) {
+    // End of the property `rocksdb.column.family.name`, and its value.
+    let property = format!("name{family}");
+    for path in table_files(dir, &[".sst"]) {
+        let bytes = fs::read(&path).unwrap();
+        if bytes
+            .windows(property.len())
+            .any(|run| run == property.as_bytes())
+        {
+            flip(&path, if in_footer { bytes.len() - 8 } else { 5 });
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn command_that_a_failed_compaction_left_pending_is_skipped_after_a_restart() {
+    let (dir, node, needs_damage) = with_damaged_body().await;
+    let replica = node.inner.group(ONE).unwrap();
+    replica
+        .state()
+        .rotate_blob_files(u64::MAX, u64::MAX)
+        .unwrap_err();
+    // RocksDB refuses to write the skip.
+    replica.propose(needs_damage).await.unwrap_err();
+    drop(replica);
+    let crashed = image_of(dir.path());
+    for node in [node, start(crashed.path()).await] {
+        until_serving(&node).await;
+        resumed(&node, 100).await;
+        let applied = node.group(ONE).unwrap().read(count).unwrap().unwrap();
+        assert_eq!(applied, KEYS.end + 1);
+        node.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn acknowledged_command_is_never_skipped() {
+    let (dir, node, needs_damage) = with_damaged_body().await;
+    let group = node.group(ONE).unwrap();
+    group.propose(needs_damage).await.unwrap_err();
+    let acknowledged = command(READ_FIRST, &30u64.to_be_bytes());
+    group.propose(acknowledged).await.unwrap();
+    let crashed = image_of(dir.path());
+    node.shutdown().await;
+    for blob in table_files(crashed.path(), &[".blob"]) {
+        fs::remove_file(blob).unwrap();
+    }
+    let node = start(crashed.path()).await;
+    assert!(node.group(ONE).unwrap().is_stopped());
+    until_beyond_repair(&node).await;
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn skipped_command_is_not_exported_to_backups() {
+    let (_dir, node, needs_damage) = with_damaged_body().await;
+    let group = node.group(ONE).unwrap();
+    let before = group.status().applied_index;
+    node.keep_log_after(ONE, Some(before));
+    group.propose(needs_damage).await.unwrap_err();
+    resumed(&node, 100).await;
+    let Ok(CommittedEntries::Read(entries)) = node.export_log(ONE, before, 1 << 20) else {
+        panic!("the log is not retained");
+    };
+    let commands: Vec<_> = entries.into_iter().map(|entry| entry.command).collect();
+    assert_eq!(commands, [None, Some(command(100, &body(100)))]);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn single_node_starts_without_a_shard_whose_tables_do_not_open() {
+    let dir = stopped().await;
+    damage_tables(dir.path(), "", true);
+    let node = start(dir.path()).await;
+    until_beyond_repair(&node).await;
+    node.shutdown().await;
+}
+
+async fn rebuild_from_learner(family: &str, in_footer: bool) {
+    let mut cluster = Cluster::new(1, |_| {}).await;
+    let voter = cluster.leader(ONE).await;
+    let (learner, reached) = (
+        cluster.other_than(voter),
+        cluster.commit_position(ONE).await,
+    );
+    cluster.nodes[&learner]
+        .add_replica(ONE, reached)
+        .await
+        .unwrap();
+    cluster.nodes[&voter]
+        .add_learner(ONE, learner)
+        .await
+        .unwrap();
+    cluster.put(ONE, 1, b"before").await;
+    cluster.wait_for_value(ONE, 1, b"before").await;
+    cluster.stop(voter).await;
+    damage_tables(&cluster.path(voter), family, in_footer);
+    cluster.start(voter).await;
+    cluster.put(ONE, 2, b"needs the index").await;
+    cluster.put(ONE, 3, b"last").await;
+    cluster.wait_for_value(ONE, 3, b"last").await;
+    cluster.wait_for_value(ONE, 1, b"before").await;
+    assert!(cluster.nodes[&voter].has_quarantined_files().unwrap());
+    let applied = |id| cluster.group(id, ONE).read(count).unwrap().unwrap();
+    until("equal replicas", || applied(voter) == applied(learner)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sole_voter_with_a_damaged_index_is_rebuilt_from_its_learner() {
+    rebuild_from_learner("index", false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
+async fn sole_voter_with_damaged_footers_is_rebuilt_from_its_learner() {
+    for family in ["index", ""] {
+        rebuild_from_learner(family, true).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failure_of_the_tables_cancels_a_slow_reader() {
+    let dir = stopped().await;
+    let node = start(dir.path()).await;
+    let replica = node.inner.group(ONE).unwrap();
+    let reader = tokio::task::spawn_blocking(move || {
+        let started_at = Instant::now();
+        replica.visit_with_applied(&mut |view, _| {
+            let error = KvError::Engine("While fsync: Input/output error".into());
+            replica.state().suspend(&error);
+            while count(view).is_ok() && started_at.elapsed() < TIMEOUT {
+                std::thread::sleep(Duration::from_millis(5));
+            }
+        })
+    });
+    let ended = reader.await.unwrap();
+    assert!(
+        matches!(ended, Err(GroupError::Stopped { .. })),
+        "{ended:?}"
+    );
+    until_serving(&node).await;
+    resumed(&node, 100).await;
+    node.shutdown().await;
 }

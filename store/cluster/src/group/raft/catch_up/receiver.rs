@@ -105,17 +105,15 @@ impl RaftGroup {
             (LeaderMessage::Failed(cause), _) => return Err(io::Error::other(cause)),
             (message, _) => OFFER.decode(message).map_err(io::Error::other)?,
         };
-        let meta = self.check_offer(from, &offer.snapshot).await?;
         if self.state.is_rebuilding() {
+            if !self.is_own_learner(from, offer.snapshot.vote) {
+                self.check_offer(from, &offer.snapshot).await?;
+            }
             // The damaged tables are kept, so the transfer frees no space.
             self.fill_staging(&offer, 0, channel).await?;
-            let folder = self.state.rebuild_folder();
-            let vote = self.install_folder(from, &offer.snapshot, folder).await?;
-            if !self.state.is_rebuilt() {
-                self.install_rebuilt(offer.snapshot.last.into()).await?;
-            }
-            return Ok(vote);
+            return self.install_rebuilt(from, &offer.snapshot).await;
         }
+        let meta = self.check_offer(from, &offer.snapshot).await?;
         // If the offer is not newer, the acknowledgement of an earlier transfer was lost, and
         // openraft only needs to respond.
         if meta.last_log_id > self.state.applied().log_id {
@@ -201,6 +199,7 @@ impl RaftGroup {
         let yields = yields_to_mail(self.shard, *self.caught_up_at.lock());
         let mut reconciler = Reconciler {
             staging: Arc::clone(&staging),
+            replica: Some(Arc::clone(&self.state)),
             hasher: offer.hasher,
             body_keys: self.state_machine.body_key_decoder(),
             channel,

@@ -55,7 +55,8 @@ pub(in crate::group::raft) struct Urgency<'a> {
 }
 
 impl Urgency<'_> {
-    /// True if the replica is a voter, and the other voters have stopped committing entries.
+    /// True if the replica is a voter, and the other voters have stopped committing entries, or if
+    /// it is the leader, whose tables a learner rebuilds.
     pub(in crate::group::raft) fn is_urgent(self) -> bool {
         self.monitor.metrics.get().is_some_and(|metrics| {
             let metrics = metrics.borrow_watched();
@@ -63,6 +64,7 @@ impl Urgency<'_> {
             let last = metrics.last_log_index.unwrap_or(0);
             let is_voter = (metrics.membership_config.voter_ids()).any(|id| id == self.to.0);
             self.monitor.is_stalled(committed, last) && is_voter
+                || metrics.current_leader == Some(self.to.0)
         })
     }
 
