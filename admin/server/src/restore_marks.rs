@@ -9,6 +9,7 @@ use std::time::Duration;
 use mailrook_admin_api::{PolicyState, RestoredSetting};
 use mailrook_store_api::{
     meta::MetaCommand,
+    shard::ScriptRef,
     shared_state::{Codec, Table},
     table_ids,
 };
@@ -102,7 +103,13 @@ impl RequestHandler {
                 let account = self.known_account(user).await?.id;
                 self.restore_forwarding(account, forwarding).await
             }
-            RestoredSetting::ActiveScript { name } => self.activate(user.clone(), Some(name)).await,
+            RestoredSetting::ActiveScript { name } => {
+                // Unlike `sieve activate`, this leaves a disabled account's scripts suspended.
+                let account = self.known_account(user).await?.id;
+                let script = Some(ScriptRef::Name(name));
+                self.sieve.activate(account, script, None).await?;
+                return Ok(PolicyState::Restored);
+            }
         };
         applied.map(|_| PolicyState::Restored)
     }

@@ -236,7 +236,7 @@ impl RequestHandler {
         })
     }
 
-    pub(super) async fn activate(&self, address: Address, name: Option<String>) -> AdminResult {
+    async fn activate(&self, address: Address, name: Option<String>) -> AdminResult {
         let account = self.known_account(&address).await?.id;
         let (script, is_on) = (name.clone().map(ScriptRef::Name), name.is_some());
         let changed = self.sieve.activate(account, script, None).await;
