@@ -116,6 +116,17 @@ pub fn with_cluster(text: &str, address: &str) -> String {
     with_setting(text, "[cluster]", &setting)
 }
 
+/// Adds `[store] create = false` to the text of a configuration file; `None` if the key is set.
+pub fn without_store_creation(text: &str) -> Option<String> {
+    let file: toml::Table = toml::from_str(text).ok()?;
+    let setting =
+        "# Refuse to start without the store, whose disk may not be mounted.\ncreate = false\n";
+    let is_set = file
+        .get("store")
+        .is_some_and(|store| store.get("create").is_some());
+    (!is_set).then(|| with_setting(text, "[store]", setting))
+}
+
 /// Adds lines to the table with this header, creating the table if it is missing.
 pub fn with_setting(text: &str, header: &str, setting: &str) -> String {
     let mut at = 0;
@@ -275,6 +286,20 @@ mod tests {
             );
             assert!(text.lines().all(|line| with.contains(line)));
         }
+    }
+
+    #[test]
+    fn store_creation_is_turned_off_unless_the_key_is_set() {
+        let host = Domain::parse("mail.example.org").unwrap();
+        let text = settings(&host, &[]).text();
+        for text in [text.clone(), format!("{text}[store]\nshards = 2\n")] {
+            assert!(parsed(&text).store.create);
+            let amended = without_store_creation(&text).unwrap();
+            assert!(!parsed(&amended).store.create, "{amended}");
+            assert_eq!(without_store_creation(&amended), None);
+        }
+        let explicit = format!("{text}[store]\ncreate = true\n");
+        assert_eq!(without_store_creation(&explicit), None);
     }
 
     #[test]

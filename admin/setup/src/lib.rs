@@ -254,6 +254,7 @@ impl Setup<'_> {
                 &client,
                 temporary.as_mut(),
             ))?;
+            self.forbid_new_store(&planned.config);
             if plan::needs_reload(&steps, &machine) {
                 self.reload(&client, machine.starter)?;
             }
@@ -266,6 +267,19 @@ impl Setup<'_> {
         }
         self.output.print(&report, || report.text(&planned.config));
         Ok(())
+    }
+
+    /// Only a standalone server creates a store when it starts.
+    fn forbid_new_store(&self, config: &Config) {
+        if config.cluster.listen.is_empty()
+            && let Err(error) = steps::forbid_new_store(&self.path)
+        {
+            self.output.warn(&format!(
+                "cannot change {} ({error}); set `create = false` in [store] by hand, so that the \
+                 server does not start empty if its disk is not mounted",
+                self.path.display()
+            ));
+        }
     }
 
     /// Makes a running server read its changed files, with a restart if necessary.

@@ -307,6 +307,19 @@ fn check_data(wanted: &SetupGoal<'_>, machine: &MachineFacts) -> Result<(), Setu
                 wanted.path.display()
             ))
         }
+        // A standalone server, which `--cluster` may be about to convert.
+        (DataDirectoryState::Nothing, Membership::AsConfigured | Membership::First)
+            if !wanted.config.store.create
+                && !machine.runs
+                && (wanted.config.cluster.listen.is_empty()
+                    || wanted.file == FileChange::Amended) =>
+        {
+            refused(format!(
+                "there is no mail store in {data_dir}: is its disk mounted? To start empty, remove \
+                 `create = false` from [store] in {}",
+                wanted.path.display()
+            ))
+        }
         (DataDirectoryState::Nothing, _) => {
             let disk = machine.disk;
             match disk.free_bytes < disk.needed_bytes {

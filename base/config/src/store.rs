@@ -22,11 +22,10 @@ settings! {
     /// Settings of the store.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
     pub struct StoreConfig(budget: u64) for Plain("store") {
-        /// Creates a store if `data_dir` has none. If `data_dir` is on [a dedicated
-        /// disk](../guides/operations/disks.md#a-dedicated-disk), set this to `false` after setup,
-        /// so that the server fails to start instead of starting empty when the disk is not
-        /// mounted.
-        create: bool = true, boolean;
+        /// Creates a store if `data_dir` has none. `mailrook setup` sets this to `false`, so that
+        /// the server does not start empty when [its
+        /// disk](../guides/operations/disks.md#a-dedicated-disk) is not mounted.
+        create: bool = true, boolean, reloadable;
         /// Initial number of shards that accounts are spread over. Read only when the data
         /// directory is created; a cluster can [add shards](../guides/cluster/nodes.md#shards)
         /// later.

@@ -383,7 +383,7 @@ fn check_new(config: &Config) -> Result<(), String> {
     }
     Err(format!(
         "there is no mail store in {data_dir}, and store.create = false forbids creating one: is \
-         its disk mounted?"
+         its disk mounted? To start empty, remove that setting"
     ))
 }
 

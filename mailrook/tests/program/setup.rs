@@ -239,6 +239,16 @@ async fn setup_yields_a_working_server_and_is_idempotent() {
     assert!(code == 0 && printed.contains("admin token add"), "{said}");
     let amended = fs::read_to_string(machine.config()).unwrap();
     assert!(amended.starts_with(&written) && amended.contains(&address));
+
+    // Without its disk, neither the server nor setup creates another store.
+    let config = mailrook_config::Config::load(&machine.config()).unwrap();
+    assert!(!config.store.create, "{amended}");
+    fs::rename(&config.data_dir, machine.folder.path().join("unmounted")).unwrap();
+    let convert = ["setup", "--cluster", "--node-address", "127.0.0.1"];
+    for arguments in [&convert[..], &["setup"], &["serve"]] {
+        let (code, _, said) = typed(machine.command(arguments), "");
+        assert!(code == 1 && said.contains("is its disk mounted?"), "{said}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
