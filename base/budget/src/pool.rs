@@ -16,9 +16,6 @@ use crate::{
 /// Size of a pool until it is configured.
 const TOTAL_DEFAULT: u64 = 2 << 30;
 
-/// The staging area adds a quarter to the pool: about one message of the maximum size.
-const STAGING_DIVISOR: u64 = 4;
-
 /// Time without any progress in the pool after which a waiting request is refused: longer than a
 /// failover, and shorter than clients' timeouts. An upload makes progress with each MiB, because a
 /// slower one would outlast those timeouts.
@@ -48,7 +45,7 @@ pub struct Reservation {
 pub struct OutOfMemory;
 
 impl MemoryPool {
-    /// Creates a pool of `total` bytes.
+    /// Creates a pool of `total` bytes, with a staging area of the same size.
     pub fn new(total: u64) -> MemoryPool {
         let pool = MemoryPool {
             ledger: Arc::default(),
@@ -59,16 +56,21 @@ impl MemoryPool {
             pool.staging.lock().set_cap(memory_use, u64::MAX);
         }
         pool.set_total(total);
+        pool.set_staging(total);
         pool
     }
 
     /// Sets the size in bytes, at startup.
     pub fn set_total(&self, total: u64) {
         self.ledger.lock().total.limit = total;
-        self.staging.lock().total.limit = total / STAGING_DIVISOR;
         // These may keep their memory for long, and cannot be evicted.
         self.set_cap(MemoryUse::Search, total / 2);
         self.set_cap(MemoryUse::ReadAhead, total / 2);
+    }
+
+    /// Sets the size of the staging area in bytes, at startup.
+    pub fn set_staging(&self, bytes: u64) {
+        self.staging.lock().total.limit = bytes;
     }
 
     /// Limits one use to `bytes`, at startup. A cap is partitioned like the pool.
@@ -108,13 +110,7 @@ impl MemoryPool {
             ledger: Arc::clone(&self.staging),
             staging: Arc::clone(&self.staging),
         };
-        let staged = area.reserve(memory_use, owner, bytes).await;
-        if staged.is_err() {
-            // Only the pool's refusals are reported.
-            let refused = self.open(memory_use, owner);
-            refused.ledger().refuse(refused.id);
-        }
-        staged
+        area.reserve(memory_use, owner, bytes).await
     }
 
     /// Like [`MemoryPool::reserve`], but returns `None` instead of waiting.
@@ -147,9 +143,16 @@ impl MemoryPool {
         reservation
     }
 
-    /// Returns a snapshot of the pool's use.
+    /// Returns a snapshot of the pool's use. Its refusals include those of the staging area.
     pub fn usage(&self) -> PoolUsage {
-        self.ledger.lock().usage()
+        let mut usage = self.ledger.lock().usage();
+        let staging = self.staging.lock().usage();
+        for (of_use, staged) in usage.uses.iter_mut().zip(staging.uses) {
+            of_use.refusals += staged.refusals;
+            let ages = [of_use.since_refusal, staged.since_refusal];
+            of_use.since_refusal = ages.into_iter().flatten().min();
+        }
+        usage
     }
 
     pub(crate) fn open(&self, memory_use: MemoryUse, owner: MemoryOwner) -> Reservation {

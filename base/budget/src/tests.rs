@@ -235,6 +235,7 @@ async fn waiter_is_deferred_behind_less_than_a_mib_in_30_seconds() {
 #[tokio::test(start_paused = true)]
 async fn staged_copy_blocks_only_other_large_copies() {
     let pool = MemoryPool::new(TOTAL);
+    pool.set_staging(TOTAL / 4);
     let _staged = pool.stage(Jmap, Account(1), SIZE_MAX).await.unwrap();
     assert!(pool.reserve(Smtp, Account(1), TOTAL).await.is_ok());
     assert!(pool.stage(Jmap, Account(2), 5_000).await.is_ok());

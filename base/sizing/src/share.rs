@@ -49,7 +49,9 @@ macro_rules! shares {
 // The range in MiB, and the thousandths of the budget beyond the sum of the minimums.
 shares! {
     /// Pool for messages in transit. The minimum fits the default size limits.
-    Messages: 176..=3072, 195;
+    Messages: 176..=3072, 165;
+    /// Copies that JMAP methods hold while they wait for that pool.
+    StagedMessages: 1..=256, 30;
     /// Concurrent password hashes, of 19 MiB each.
     PasswordHashing: 19..=4864, 60;
     /// RocksDB's block cache.

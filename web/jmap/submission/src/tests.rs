@@ -389,6 +389,7 @@ async fn submission_waits_for_staging_memory() {
     let email = rig.draft("u@a.test", "u@a.test").await;
     let pool = rig.methods.mailstore.memory_pool();
     pool.set_total(400);
+    pool.set_staging(100);
     let held = pool.stage(MemoryUse::Jmap, MemoryOwner::Server, 400).await;
     let set = json!({"create": {"s": {"identityId": identity, "emailId": email}}});
     let mut call = Box::pin(rig.call("EmailSubmission/set", set));

@@ -162,6 +162,7 @@ async fn blob_methods_wait_for_staging_memory() {
     rig.upload("Ut", b"hello world");
     let pool = rig.methods.store.memory_pool();
     pool.set_total(400);
+    pool.set_staging(100);
     let upload = json!({"create": {"b": {"data": [{"blobId": "Ut"}]}}});
     let copy = json!({"fromAccountId": "a1", "accountId": "a2", "blobIds": ["Ut"]});
     for (method, arguments, result) in [
