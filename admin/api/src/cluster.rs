@@ -165,6 +165,11 @@ pub struct MissingReplicas {
     pub advice: Option<String>,
 }
 
+impl MissingReplicas {
+    /// Reason given for shards that await their part of a cluster restore.
+    pub const NOT_RESTORED: &str = "not restored yet";
+}
+
 /// Replicas that cannot be moved off a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

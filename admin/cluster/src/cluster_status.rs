@@ -64,7 +64,8 @@ pub fn status(
     plans.leader_preference = leader_preference;
     plans.masked_faults = masked_faults;
     let witnesses = &plans.leader_preference.witnesses;
-    let missing = under_replicated_groups(&plans);
+    let mut missing = under_replicated_groups(&plans);
+    missing.extend(unrestored_groups(view));
     ClusterStatus {
         copies: view.settings.copies,
         heal_after_ms: view.settings.heal_after_ms,
@@ -97,6 +98,20 @@ pub fn status(
         preferred_zone: plans.leader_preference.zone.clone(),
         auto_rebalance: None,
     }
+}
+
+/// Lists the shards that await their part of a restore, which the planner does not see.
+fn unrestored_groups(view: &ClusterState) -> Vec<UnderReplicatedGroup> {
+    let advice = "Finish `mailrook restore cluster --part` on the remaining machines, then run \
+                  `mailrook node join` there and start them.";
+    let group = |shard| UnderReplicatedGroup {
+        shard,
+        replicas_available: 0,
+        replicas_wanted: usize::from(view.settings.copies),
+        reason: MissingReplicas::NOT_RESTORED.to_owned(),
+        advice: advice.to_owned(),
+    };
+    view.unrestored_shards().into_iter().map(group).collect()
 }
 
 /// Groups the missing replicas by reason, because a node that is down is missing from all of its

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, ClusterNodeStatus, ClusterStatus, LocalClusterView,
+    AdminReply, AdminRequest, ClusterNodeStatus, ClusterStatus, LocalClusterView, MissingReplicas,
     VerificationVerdict, list_shards,
 };
 use mailrook_store_api::{
@@ -39,6 +39,7 @@ impl RequestHandler {
             preferred_zone: None,
             auto_rebalance_bytes_per_second: None,
             upgrade_after_ms: Some(ms),
+            force: _,
         } = request
         {
             UPGRADE_AFTER_MS.put(&*self.directory, Some(&ms)).await?;
@@ -119,11 +120,13 @@ impl RequestHandler {
                 preferred_zone,
                 auto_rebalance_bytes_per_second: rate,
                 upgrade_after_ms,
+                force,
             } => {
                 let asked = ClusterSettingsChange {
                     copies,
                     heal_after_ms,
                     shards,
+                    force,
                 };
                 // Validate everything before the first change, so that the request is not half
                 // applied.
@@ -258,6 +261,7 @@ struct ClusterSettingsChange {
     copies: Option<u8>,
     heal_after_ms: Option<u64>,
     shards: Option<u32>,
+    force: bool,
 }
 
 impl ClusterSettingsChange {
@@ -280,22 +284,48 @@ impl ClusterSettingsChange {
         }
         let copies = self.copies.unwrap_or(now.copies);
         if wanted > present || copies > now.copies {
-            check_room(now, wanted, copies)?;
+            check_restored(now)?;
+            check_room(now, wanted, copies, self.force)?;
         }
         Ok(())
     }
 }
 
+/// Refuses more replicas during a restore in parts, because they would fill the first machines.
+fn check_restored(now: &ClusterStatus) -> Result<(), AdminError> {
+    let mut missing = now.few_copies.iter();
+    if missing.any(|few| few.why == MissingReplicas::NOT_RESTORED) {
+        let text = "some shards are not restored yet: first join the machines that restore them";
+        return Err(AdminError::Refused(text.to_owned()));
+    }
+    Ok(())
+}
+
 /// Refuses shard and replica counts that exceed the nodes' capacity: the replicas would never be
-/// created, and shards cannot be removed.
-fn check_room(now: &ClusterStatus, shards: usize, copies: u8) -> Result<(), AdminError> {
+/// created, and shards cannot be removed. Unless forced, they must also fit after the loss of a node.
+fn check_room(
+    now: &ClusterStatus,
+    shards: usize,
+    copies: u8,
+    force: bool,
+) -> Result<(), AdminError> {
     let able = |node: &&ClusterNodeStatus| node.state == "active" && node.front.is_none();
     let nodes = now.nodes.iter().filter(able).count();
     // With fewer nodes than replicas, each node holds one replica.
     let copies = usize::from(copies).min(nodes).max(1);
     let max = nodes * SHARDS_MAX as usize / copies;
-    if shards <= max {
+    // A lost replica is rebuilt only from another one, and on a node that has none.
+    let reserves_room = !force && (2..nodes).contains(&copies);
+    let safe_max = (nodes - usize::from(reserves_room)) * SHARDS_MAX as usize / copies;
+    if shards <= safe_max {
         return Ok(());
+    }
+    if shards <= max {
+        return Err(AdminError::Refused(format!(
+            "{shards} shards with {copies} replicas each leave no room to rebuild the replicas of a \
+             lost node: {nodes} nodes have that room up to {safe_max} shards; add nodes first, or \
+             use --force"
+        )));
     }
     let text = format!(
         "not enough nodes for {shards} shards with {copies} replicas each: {nodes} nodes with at \
@@ -371,10 +401,21 @@ mod tests {
             copies,
             heal_after_ms,
             shards,
+            force: false,
         };
         asked
             .check(now)
             .map_or_else(|error| error.to_string(), |()| "ok".to_owned())
+    }
+
+    #[test]
+    fn room_for_a_lost_node_is_reserved_unless_forced() {
+        let five = status(5, 8);
+        assert_eq!(checked(&five, None, None, Some(84)), "ok");
+        assert!(checked(&five, None, None, Some(85)).contains("up to 84 shards"));
+        assert!(checked(&status(6, 70), Some(5), None, None).contains("--force"));
+        assert!(check_room(&five, 105, 3, true).is_ok());
+        assert!(check_room(&five, 106, 3, true).is_err());
     }
 
     #[test]

@@ -130,6 +130,15 @@ impl KnownObjects {
         }
     }
 
+    /// Total size of the objects in a snapshot's pack list.
+    pub(crate) fn used_bytes(&self, uses: &HashMap<PackId, u32>) -> u64 {
+        let used = |pack: &KnownPack| {
+            let weight = pack.objects.min(*uses.get(&pack.id)?);
+            (pack.bytes * u64::from(weight)).checked_div(u64::from(pack.objects))
+        };
+        self.packs.iter().flatten().filter_map(used).sum()
+    }
+
     /// True if the pack's index has been read.
     pub(crate) fn has_pack(&self, id: PackId) -> bool {
         self.ids.contains(&id)

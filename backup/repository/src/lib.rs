@@ -24,6 +24,7 @@ mod damage_tests;
 mod divergence;
 mod error;
 mod format;
+mod group_sizes;
 mod group_writer;
 mod health;
 mod index_cache;

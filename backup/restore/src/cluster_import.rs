@@ -1,4 +1,4 @@
-//! Import of an entire cluster's state into a new data directory.
+//! Import of a cluster's state, or of one machine's part of it, into a new data directory.
 //!
 //! Each group is replayed to the target time by its own log's timestamps. Leaders' clocks may
 //! differ, and one log may be archived further than another, so the groups are not exactly
@@ -40,6 +40,7 @@ use mailrook_types::{Feature, ShardId, Timestamp};
 
 use super::{
     account_state::DirectoryState,
+    archived_moves::ArchivedMoves,
     error::{RestoreError, failed},
     log_replay::{LogGap, visit_additions, visit_until_gap},
     losses::Losses,
@@ -117,9 +118,10 @@ pub(super) fn import_cluster(
     let mut losses = import_directory(import, meta, source, &damage, on_damage)?;
     let accounts = meta.read(|view| DirectoryState::of_view(view).accounts());
     let accounts = accounts.map_err(write_error)??;
+    let backed_up = source.shards();
     for record in accounts
         .iter()
-        .filter(|of| import.group(of.shard).is_none())
+        .filter(|of| backed_up.binary_search(&of.shard).is_err())
     {
         let loss = format!("all mail: the backup has no shard {}", record.shard);
         losses.add(&record.address, loss);
@@ -161,8 +163,13 @@ pub(super) fn import_cluster(
             Ok(())
         })?;
     }
-    seal_directory(meta)?;
+    seal_directory(meta, is_part(import, source).then_some(backed_up))?;
     Ok(losses)
+}
+
+/// True if other machines import some of the shards.
+fn is_part(import: &DataDirImport, source: &dyn GroupSource) -> bool {
+    import.groups().count() < source.shards().len()
 }
 
 fn import_shard(
@@ -216,10 +223,16 @@ fn import_directory(
             newest_readable(source, |source| fill_records(meta, source, on_damage))?;
         meta.finish_records(position).map_err(write_error)?;
     }
-    let rebuilt = damage.iter().filter(|(_, damage)| damage.needs_rebuild);
+    let archived = is_part(import, source).then(|| ArchivedMoves::new(source));
+    // All parts must reach the same directory, so none may use what only it knows.
+    let rebuilt = damage
+        .iter()
+        .filter(|(_, damage)| damage.needs_rebuild && archived.is_none());
+    let rebuilt = rebuilt.map(|(shard, _)| *shard).collect();
     let reached = ShardsReached {
         import,
-        rebuilt: rebuilt.map(|(shard, _)| *shard).collect(),
+        archived,
+        rebuilt,
         has_gaps: damage.values().any(|damage| damage.gap.is_some()),
     };
     let mut losses = Losses::default();
@@ -255,7 +268,8 @@ pub(super) fn write_error(error: KvError) -> RestoreError {
     failed(match error {
         KvError::Full(cause) => format!(
             "there is not enough space for the restored mail ({cause}): free some space or set a \
-             larger data_dir, and run this command again; it resumes where it stopped"
+             larger data_dir, and run this command again; it resumes where it stopped. Or start \
+             over on more machines, with --part"
         ),
         other => other.to_string(),
     })
@@ -398,8 +412,12 @@ fn replay(
             // The command is checked against the state after all earlier entries, so apply those
             // first.
             pending.apply()?;
-            if !shards.have_followed(group, &command).map_err(failed)? {
-                stopped = shards.has_gaps;
+            if !shards.have_followed(group, &command)? {
+                stopped = shards.has_gaps
+                    || shards
+                        .archived
+                        .as_ref()
+                        .is_some_and(ArchivedMoves::has_damage);
                 return Ok(ControlFlow::Break(()));
             }
         }
@@ -476,6 +494,8 @@ impl<'a> PendingEntries<'a> {
 /// Restored shards, against which the directory's commands are checked.
 struct ShardsReached<'a> {
     import: &'a DataDirImport,
+    /// Stands in for all shards if only a part of them is imported.
+    archived: Option<ArchivedMoves<'a>>,
     /// Shards that are rebuilt after the directory, and are therefore consistent with it.
     rebuilt: BTreeSet<ShardId>,
     /// True if a shard's log has a gap. The shard may then be far behind the directory, so an early
@@ -501,24 +521,35 @@ impl ShardsReached<'_> {
     }
 
     /// True if the shards have completed the account move step that `command` depends on.
-    fn have_followed(&self, meta: &GroupImport, command: &MetaCommand) -> Result<bool, KvError> {
+    fn have_followed(
+        &self,
+        meta: &GroupImport,
+        command: &MetaCommand,
+    ) -> Result<bool, RestoreError> {
         match command {
             MetaCommand::FinishSlotMove { id } => {
-                let Some(pending) = read_directory(meta, meta_query::slot_move())? else {
+                let Some(pending) =
+                    read_directory(meta, meta_query::slot_move()).map_err(failed)?
+                else {
                     return Ok(true);
                 };
-                if self.rebuilt.contains(&pending.to) {
+                if pending.id != *id || self.rebuilt.contains(&pending.to) {
                     return Ok(true);
+                }
+                if let Some(archived) = &self.archived
+                    && let Some(is_open) = archived.has_opened_slots(pending.to, *id)?
+                {
+                    return Ok(is_open);
                 }
                 let slots = pending.slots.clone();
                 let call =
                     shard_query::table_scan_slots(SharedTableId(0), Vec::new(), slots, None, 1);
                 let scanned = self.read(pending.to, call)?;
-                Ok(pending.id != *id || scanned.is_some_and(|(_, elsewhere)| elsewhere.is_empty()))
+                Ok(scanned.is_some_and(|(_, elsewhere)| elsewhere.is_empty()))
             }
             MetaCommand::CommitMove { id, .. } | MetaCommand::EndMove { id, .. } => {
                 let next_pending = meta_query::account_moves(true, id.saturating_sub(1), 1);
-                let moves = read_directory(meta, next_pending)?;
+                let moves = read_directory(meta, next_pending).map_err(failed)?;
                 // Without a pending move, the command has no effect.
                 let Some(pending) = moves.into_iter().find(|of| of.id == *id) else {
                     return Ok(true);
@@ -526,6 +557,11 @@ impl ShardsReached<'_> {
                 let is_end = matches!(command, MetaCommand::EndMove { .. });
                 let shard = if is_end { pending.from } else { pending.to };
                 if self.rebuilt.contains(&shard) {
+                    return Ok(true);
+                }
+                if let Some(archived) = &self.archived
+                    && archived.has_account_step(shard, *id)?
+                {
                     return Ok(true);
                 }
                 let call = shard_query::account_move_progress(pending.account);
@@ -546,11 +582,15 @@ impl ShardsReached<'_> {
     }
 
     /// Queries a shard. Returns `None` if the shard is not in the backup.
-    fn read<T>(&self, shard: ShardId, call: ShardQueryCall<T>) -> Result<Option<T>, KvError> {
+    fn read<T>(&self, shard: ShardId, call: ShardQueryCall<T>) -> Result<Option<T>, RestoreError> {
+        if let Some(archived) = &self.archived {
+            return archived.read_snapshot(shard, call);
+        }
         let Some(group) = self.import.group(shard) else {
             return Ok(None);
         };
-        group.read(|view| read_shard(view, 0, call))?.map(Some)
+        let answer = group.read(|view| read_shard(view, 0, call));
+        answer.flatten().map(Some).map_err(failed)
     }
 }
 
@@ -660,8 +700,9 @@ pub(super) fn held_jobs(
     Ok((held, count))
 }
 
-/// Prepares the restored account directory for startup as a single-node cluster.
-fn seal_directory(meta: &GroupImport) -> Result<(), RestoreError> {
+/// Prepares the restored account directory for startup as a single-node cluster. In a restore onto
+/// several machines, `divided` lists the groups of all parts.
+fn seal_directory(meta: &GroupImport, divided: Option<Vec<ShardId>>) -> Result<(), RestoreError> {
     if meta.stage() == ImportStage::Sealed {
         return Ok(());
     }
@@ -669,6 +710,13 @@ fn seal_directory(meta: &GroupImport) -> Result<(), RestoreError> {
         let skip = MetaCommand::SkipIds { by: IDS_SKIPPED };
         MetaStateMachine.apply(view, time_ms, &skip.encode())?;
         forget_machines(view)?;
+        if let Some(mut shards) = divided {
+            // The planner would create a shard that is not open for accounts, as an empty one.
+            shards.retain(|shard| *shard != ShardId::META);
+            MetaStateMachine.apply(view, time_ms, &MetaCommand::SetShards(shards).encode())?;
+            // It would also copy every shard to the first machines that join.
+            MetaStateMachine.apply(view, time_ms, &MetaCommand::SetCopies(1).encode())?;
+        }
         Ok::<(), ApplyError>(())
     });
     sealed.map_err(failed)

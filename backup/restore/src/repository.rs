@@ -52,7 +52,6 @@ pub(super) struct RepositorySource {
 
 /// A group of the snapshot.
 struct SnapshotGroup {
-    bytes: u64,
     /// Opened on first use, because the choice of its base snapshot lists the group's log.
     reader: OnceCell<GroupReader>,
 }
@@ -131,7 +130,6 @@ impl RepositorySource {
     fn start_from(&mut self, snapshot: &SnapshotSummary) {
         for summary in &snapshot.groups {
             let group = SnapshotGroup {
-                bytes: summary.bytes,
                 reader: OnceCell::new(),
             };
             self.groups.insert(ShardId(summary.group), Some(group));
@@ -317,10 +315,21 @@ impl RepositorySource {
         format!("{} {:?}", snapshot.unwrap_or_default(), self.until)
     }
 
-    /// Total size of records and bodies, according to the group summaries.
-    pub(super) fn bytes(&self) -> u64 {
-        let groups = self.groups.values().flatten();
-        groups.map(|group| group.bytes).sum()
+    /// Returns the present end of the archive, unless the target time is within it. Two restores
+    /// with the same [plan](RepositorySource::plan) read the same entries if they agree on this.
+    pub(super) fn open_end(&self) -> Result<Option<i64>, RestoreError> {
+        let end_ms = self.reader.complete_until_ms()?;
+        Ok((end_ms < self.until_ms()).then_some(end_ms))
+    }
+
+    /// Estimates the size of each group in the snapshot.
+    pub(super) fn sizes(&self) -> Result<BTreeMap<ShardId, u64>, RestoreError> {
+        let sizes = match &self.snapshot {
+            Some(id) => self.reader.group_sizes(id)?,
+            None => BTreeMap::new(),
+        };
+        let size = |shard: &ShardId| (*shard, sizes.get(&shard.0).copied().unwrap_or(0));
+        Ok(self.groups.keys().map(size).collect())
     }
 
     fn group(&self, shard: ShardId) -> Result<Option<&GroupReader>, RestoreError> {

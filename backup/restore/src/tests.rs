@@ -5,6 +5,7 @@ mod deletions;
 mod encodings;
 mod feature_level;
 mod holds;
+mod parts;
 mod timelines;
 
 use std::collections::BTreeMap;

@@ -45,6 +45,7 @@ mod remote;
 mod removals;
 mod renumbering;
 mod restore;
+mod restore_parts;
 mod rules;
 mod scrub;
 mod search_dump;

@@ -31,14 +31,15 @@ pub use health::{Degradation, Latencies, NodeHealth, SlowOperation};
 pub use log::{EncodedRaftEntry, RaftLogError, RaftLogRecordKey, RaftLogStore, RaftLogWrite};
 pub use node::{CLOCK_JUMP_MIN, ClockStatus, EARLIEST_PLAUSIBLE_MS, JUMP_BELIEVED_AFTER};
 pub use node::{
+    ChunkDonors, RepairStage, ReplicaRepair, ReplicaScrubReport, ScrubDamage, ScrubOptions,
+    ScrubPeers, ScrubReport, ScrubRequest, ScrubResponse, Scrubber,
+};
+pub use node::{
     CommitPosition, CommittedEntries, CommittedEntry, DamagedNode, DataDirImport, ErasureFailures,
     ExportPosition, FaultInjection, GarbageStatus, GroupImport, ImportError, ImportPosition,
     ImportStage, ImportedEntry, Node, NodeEnvironment, NodeOpenError, NodeOptions, NodeStatus,
-    QuorumRecovery, ReplicaGarbage, ReplicaReport, StateMachineFactory, import_folder,
-};
-pub use node::{
-    RepairStage, ReplicaRepair, ReplicaScrubReport, ScrubDamage, ScrubOptions, ScrubPeers,
-    ScrubReport, ScrubRequest, ScrubResponse, Scrubber,
+    PartIdentity, QuorumRecovery, ReplicaGarbage, ReplicaReport, RestoredPart, StateMachineFactory,
+    import_folder,
 };
 pub use state::{SnapshotVisitor, StateStore, StateStoreEngine};
 pub use unfreed_ledger::UnfreedMail;

@@ -98,6 +98,16 @@ impl ClusterState {
         }
     }
 
+    /// Returns the shards of a restored cluster that no node has brought yet.
+    pub fn unrestored_shards(&self) -> Vec<ShardId> {
+        let absent = self.groups.iter().filter(|group| {
+            group.status.is_none()
+                && group.record.as_ref().is_none_or(|record| record.epoch == 0)
+                && self.shards_with_accounts.contains(&group.shard)
+        });
+        absent.map(|group| group.shard).collect()
+    }
+
     /// True if a node holds a replica that is not assigned to it.
     pub fn has_stray_replica(&self, shard: ShardId, node: NodeId) -> bool {
         let report = self.reports.get(&node);
@@ -207,6 +217,12 @@ impl ClusterState {
             repairing_replicas: (voters.iter().chain(&learners).copied())
                 .filter(|node| self.repair(group.shard, *node).is_some())
                 .collect(),
+            log_only_replicas: (voters.iter().chain(&learners).copied())
+                .filter(|node| {
+                    (self.repair(group.shard, *node)).is_some_and(|repair| repair.is_log_only)
+                })
+                .collect(),
+            overdue_repairs: Vec::new(),
             learners: (learners.into_iter())
                 .map(|node| PlacementLearner {
                     node,
@@ -544,6 +560,19 @@ mod tests {
             node_loss_impacts(&input)[&NodeId(2)].without_copy,
             [ShardId(1)]
         );
+    }
+
+    #[test]
+    fn unrestored_shard_is_named_and_never_created() {
+        let mut view = with_fronts();
+        view.reports.get_mut(&NodeId(1)).unwrap().groups.clear();
+        view.groups = groups(&view.records, &view.reports);
+        assert!(crate::replica_repair::uncreated_groups(&view).is_empty());
+        view.records[0].epoch = 0;
+        view.records[0].replicas.clear();
+        view.groups = groups(&view.records, &view.reports);
+        assert_eq!(view.unrestored_shards(), [ShardId(1)]);
+        assert!(plan(&view.to_planner_view(|_| Duration::ZERO)).is_empty());
     }
 
     #[test]

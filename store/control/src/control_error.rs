@@ -20,6 +20,11 @@ pub(crate) enum ControlError {
     NotAssigned(ShardId),
     #[error("cannot drop the replica: group {0} is assigned to this node")]
     StillAssigned(ShardId),
+    #[error(
+        "another machine has already restored shard {0}: delete store.restored in this machine's \
+         data directory, then restore a part that is missing, or join without one"
+    )]
+    AlreadyRestored(ShardId),
     #[error("{0} is not a member of this cluster")]
     NotMember(NodeId),
     #[error("the node ID does not match the node's key")]
@@ -45,6 +50,7 @@ impl From<ControlError> for NodeRequestError {
             ControlError::NoStoreRole
             | ControlError::NotAssigned(_)
             | ControlError::StillAssigned(_)
+            | ControlError::AlreadyRestored(_)
             | ControlError::NotMember(_)
             | ControlError::Refused(_)
             | ControlError::Group(GroupError::Refused { .. }) => NodeRequestError::refused(error),

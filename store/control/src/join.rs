@@ -7,13 +7,13 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use mailrook_cluster::{Node, NodeOpenError};
+use mailrook_cluster::{Node, NodeOpenError, RestoredPart};
 use mailrook_kv::{RecordError, decode, encode};
 use mailrook_meta::{NodeDescription, NodeRecord, StorelessNodeRoles};
 use mailrook_transport::{
     ClusterCertificate, JOIN_BYTES_MAX, JoinRequestError, JoinToken, NodePrivateKey, request_join,
 };
-use mailrook_types::NodeId;
+use mailrook_types::{NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -35,6 +35,9 @@ pub(crate) struct JoinRequest {
     /// Roles of a node without the store role; `None` for a store node.
     #[serde(skip)]
     pub(crate) front: Option<StorelessNodeRoles>,
+    /// Shards that the node has restored as its part of the cluster.
+    #[serde(skip)]
+    pub(crate) restored: Vec<ShardId>,
 }
 
 /// Wire format of a join request. Variants are append-only.
@@ -45,12 +48,16 @@ enum VersionedJoinRequest<T> {
     /// Request from a node without the store role. Older versions fail to decode this variant,
     /// instead of mistaking it for `V1`.
     V2(T, StorelessNodeRoles),
+    /// Request from a node with restored shards. It needs no feature level, because it is sent only
+    /// to a cluster that was restored in parts, which older versions cannot do.
+    V3(T, Vec<ShardId>),
 }
 
 impl JoinRequest {
     fn write(&self) -> Bytes {
         let sent = match self.front {
-            None => VersionedJoinRequest::V1(self),
+            None if self.restored.is_empty() => VersionedJoinRequest::V1(self),
+            None => VersionedJoinRequest::V3(self, self.restored.clone()),
             Some(roles) => VersionedJoinRequest::V2(self, roles),
         };
         encode(&sent).into()
@@ -64,6 +71,10 @@ impl JoinRequest {
                 let front = Some(roles);
                 Ok(JoinRequest { front, ..request })
             }
+            VersionedJoinRequest::V3(request, restored) => Ok(JoinRequest {
+                restored,
+                ..request
+            }),
         }
     }
 }
@@ -137,7 +148,7 @@ pub(crate) fn check_node_id(request: &JoinRequest) -> Result<(), ControlError> {
 
 /// Joins the cluster that issued `token`. `store` becomes the data directory, and the credentials
 /// are written to `folder`. The `seeds` are tried after the token's addresses, which may be out of
-/// date.
+/// date. The node brings along the shards of its [`RestoredPart`], if it has one.
 ///
 /// # Errors
 /// On error, nothing has changed except that the key is saved. The join can be retried with the
@@ -161,11 +172,22 @@ pub async fn join_cluster(
     let key = load_or_create_joining_key(folder)?;
     let public_key = key.public_key_der();
     let id = node_id_from_key(&public_key);
+    let part = RestoredPart::open(store)?;
+    let mut restored = Vec::new();
+    if let Some(part) = &part {
+        part.check_belongs_to(token.cluster(), id)?;
+        if member.front.is_some() {
+            let text = "this machine has restored shards: add \"store\" to `roles`";
+            return Err(JoinClusterError::Rejected(text.to_owned()));
+        }
+        restored = part.shards().to_vec();
+    }
     let request = JoinRequest {
         secret: *token.secret(),
         public_key,
         node: member.to_description(id),
         front: member.front,
+        restored,
     };
     let joined = request_admission(token, seeds, &request).await?;
     let damaged = |error: mailrook_transport::ClusterCertificateError| {
@@ -177,9 +199,21 @@ pub async fn join_cluster(
     files.load()?;
     // Create the data directory only after saving the certificate. A node without a certificate
     // would assume that it is the first in its cluster, and create a CA.
-    Node::create_joining_node(store, joined.cluster, id)?;
+    match part {
+        Some(part) => part.install(store, joined.cluster)?,
+        None => Node::create_joining_node(store, joined.cluster, id)?,
+    }
     files::remove(&folder.join(JOINING_KEY_FILE))?;
     Ok((id, joined))
+}
+
+/// Returns the ID that [`join_cluster`] will give this node, and saves its key in `folder`.
+///
+/// # Errors
+/// Fails if the key cannot be read or written.
+pub fn joining_node_id(folder: &Path) -> Result<NodeId, FileError> {
+    let key = load_or_create_joining_key(folder)?;
+    Ok(node_id_from_key(&key.public_key_der()))
 }
 
 /// File name of the [`MemberList`].
@@ -251,7 +285,21 @@ mod tests {
                 },
             },
             front,
+            restored: Vec::new(),
         }
+    }
+
+    #[test]
+    fn restored_shards_follow_the_request_in_a_third_variant() {
+        let mut sent = request(None);
+        let plain = sent.write();
+        sent.restored = vec![ShardId(3), ShardId(8)];
+        let bytes = sent.write();
+        assert_eq!(
+            bytes.to_vec(),
+            [&[2_u8][..], &plain[1..], &[2, 3, 8][..]].concat()
+        );
+        assert_eq!(JoinRequest::read(&bytes).unwrap().restored, sent.restored);
     }
 
     #[test]

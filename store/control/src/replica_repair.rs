@@ -38,6 +38,8 @@ pub(crate) fn missing_replicas(view: &ClusterState) -> BTreeSet<(ShardId, NodeId
 /// stopped before creating them.
 pub(crate) fn uncreated_groups(view: &ClusterState) -> Vec<(ShardId, NodeId)> {
     let unknown = view.groups.iter().filter(|group| group.status.is_none());
+    // A shard with accounts has existed, and must not come back empty.
+    let unknown = unknown.filter(|group| !view.shards_with_accounts.contains(&group.shard));
     let placed = unknown.filter_map(|group| {
         let record = group.record.as_ref().filter(|record| record.epoch == 1)?;
         match record.replicas.as_slice() {

@@ -1,23 +1,25 @@
-//! `mailrook restore cluster`: restores all mail and settings of a cluster on a new machine.
+//! `mailrook restore cluster`: restores all mail and settings of a cluster on new machines.
 
 use std::{fs, path::Path};
 
 use clap::Args;
 use mailrook_admin_cli::{CliError, Context, human_bytes, table};
 use mailrook_backup::BackupReader;
-use mailrook_cluster::{DataDirImport, FileSystemFreeSpace, FreeSpaceSource, Node, import_folder};
+use mailrook_cluster::{DataDirImport, Node, RestoredPart, import_folder};
 use mailrook_config::Config;
 use mailrook_control::NodeCredentialFiles;
 use mailrook_types::{NodeRole, ShardId, Timestamp};
 use serde_json::json;
 
-use super::{PrepareDataDir, SourceArguments, backup::refused, progress::Progress};
+use super::{
+    PrepareDataDir, SourceArguments, backup::refused, cluster_plan::ClusterPlan, progress::Progress,
+};
 use crate::{
     account_state::{AccountState, DirectoryState},
     cluster_import::{HeldJob, held_jobs, import_cluster, records_hold_reasons},
+    cluster_part::ClusterPart,
     error::{RestoreError, failed},
     repository::RepositorySource,
-    source::GroupSource,
 };
 
 /// Maximum number of held queue messages shown after a restore; `mailrook queue list` shows all.
@@ -32,12 +34,15 @@ const DAMAGE_MARKER: &str = "import-damaged";
 pub struct ClusterArguments {
     #[command(flatten)]
     source: SourceArguments,
+    /// Restore only this machine's share of the shards, such as 2/4 on the second of four machines
+    #[arg(long, value_name = "K/N")]
+    part: Option<ClusterPart>,
     /// Show what the backup contains without restoring it
     #[arg(long)]
     dry_run: bool,
 }
 
-/// Restores a cluster on this machine, as its only node.
+/// Restores a cluster on this machine, as its only node, or a part of it.
 pub(super) fn run(
     arguments: &ClusterArguments,
     context: &Context,
@@ -55,17 +60,18 @@ pub(super) fn run(
     check_new(&config)?;
     let reader = BackupReader::open_with_scratch(&target, &identity, &config.data_dir);
     let source = RepositorySource::read_by(reader.map_err(RestoreError::from)?, target_time)?;
-    check_space(&config, &source)?;
+    let plan = ClusterPlan::new(&config, &source, arguments.part)?;
     if arguments.dry_run {
         source.warn_of_damage(context);
         source.check_recoverable()?;
-        let bytes = source.bytes();
-        let shards = source.shards().len() - 1;
+        let bytes = plan.bytes;
+        let shards = plan.groups.len() - 1;
         let reply = json!({ "dry_run": true, "shards": shards, "bytes": bytes });
         context.output.print(&reply, || {
             format!(
-                "Without --dry-run, the cluster is restored into {} as it was {}: {shards} shards \
+                "Without --dry-run, {} is restored into {} as it was {}: {shards} shards \
                  with at least {}.",
+                plan.subject().to_lowercase(),
                 config.data_dir.display(),
                 source.target_time_text(),
                 human_bytes(bytes)
@@ -73,7 +79,7 @@ pub(super) fn run(
         });
         return Ok(());
     }
-    let result = restore(&config, &source, context);
+    let result = restore(&config, &source, &plan, context);
     source.warn_of_damage(context);
     result
 }
@@ -81,11 +87,12 @@ pub(super) fn run(
 /// Fails if this machine already has a mail store.
 fn check_new(config: &Config) -> Result<(), CliError> {
     if !config.has_role(NodeRole::Store) {
-        let text = "`roles` does not include \"store\": the first node of a restored cluster must hold replicas";
+        let text =
+            "`roles` does not include \"store\": a node that restores a cluster must hold replicas";
         return Err(refused(text));
     }
     match Node::read_identity(&config.store_dir()).map_err(refused)? {
-        None => Ok(()),
+        None => RestoredPart::check_absent(&config.store_dir()).map_err(refused),
         Some(_) => Err(refused(format!(
             "{} already contains a mail store, and a cluster can only be restored into a new data \
              directory. To restore part of the mail, run `mailrook restore account` or `restore \
@@ -95,36 +102,27 @@ fn check_new(config: &Config) -> Result<(), CliError> {
     }
 }
 
-/// Fails if there is clearly not enough disk space for the restore.
-fn check_space(config: &Config, source: &RepositorySource) -> Result<(), CliError> {
-    let (path, needed) = (config.data_dir.clone(), source.bytes());
-    let Ok(free) = (FileSystemFreeSpace { path }).free_bytes() else {
-        return Ok(());
+fn restore(
+    config: &Config,
+    source: &RepositorySource,
+    plan: &ClusterPlan,
+    context: &Context,
+) -> Result<(), CliError> {
+    let folder = import_folder(&config.store_dir());
+    let store = match plan.is_joining() {
+        true => RestoredPart::folder(&config.store_dir()),
+        false => config.store_dir(),
     };
-    // An interrupted restore has already used part of the space.
-    if needed <= free || import_folder(&config.store_dir()).exists() {
-        return Ok(());
-    }
-    Err(refused(format!(
-        "the backup needs at least {}, but {} has only {} free: set data_dir to a larger disk",
-        human_bytes(needed),
-        config.data_dir.display(),
-        human_bytes(free)
-    )))
-}
-
-fn restore(config: &Config, source: &RepositorySource, context: &Context) -> Result<(), CliError> {
-    let store = config.store_dir();
-    let folder = import_folder(&store);
     let marker = folder.join(DAMAGE_MARKER);
     // The marker changes the plan, so that an interrupted import of a damaged backup starts over.
-    let plan = source.plan() + &fs::read_to_string(&marker).unwrap_or_default();
-    let import = DataDirImport::open(&folder, &source.shards(), &plan).map_err(refused)?;
+    let resumable = source.plan() + &fs::read_to_string(&marker).unwrap_or_default();
+    let import = plan.open_import(config, source, &resumable, context)?;
     let progress = Progress::new(context);
     let losses = import_cluster(&import, source, &|text| progress.show(text), &|| {
         mark_damaged(&marker)
     })?;
     drop(progress);
+    plan.check_unchanged(source)?;
     source.warn_if_short(context);
     let (held, held_count) = held_jobs(&import, HELD_SHOWN)?;
     let has_reasons = records_hold_reasons(&import)?;
@@ -132,7 +130,7 @@ fn restore(config: &Config, source: &RepositorySource, context: &Context) -> Res
         true => 0,
         false => count_messages(&import)?,
     };
-    if !config.cluster.listen.is_empty() {
+    if !config.cluster.listen.is_empty() && !plan.is_joining() {
         // Recreated after an interruption, which is safe because the data directory is unused until
         // the last step.
         NodeCredentialFiles::in_folder(config.cluster_dir())
@@ -152,16 +150,15 @@ fn restore(config: &Config, source: &RepositorySource, context: &Context) -> Res
     });
     context.output.print(&reply, || {
         format!(
-            "The cluster is restored as it was {}{}. Start it: {}\nIts backups need a \
-             new repository: change backup.to in the configuration, because the old repository \
-             belongs to the old cluster.\n{}{}{}",
+            "{} is restored as it was {}{}. {}{}{}",
+            plan.subject(),
             source.target_time_text(),
-            if losses.is_empty() { "" } else { ", except for the losses below" },
-            context.start_command(config),
-            match config.cluster.listen.is_empty() {
-                true => "",
-                false => "Then add more nodes: mailrook node token. Nodes of the old cluster are refused.\n",
+            if losses.is_empty() {
+                ""
+            } else {
+                ", except for the losses below"
             },
+            plan.next_steps(config, context),
             held_text(&held, held_count, has_reasons),
             losses.text()
         )

@@ -7,6 +7,7 @@ mod archive_wait;
 mod backup;
 mod browse;
 mod cluster;
+mod cluster_plan;
 mod domain;
 mod mbox;
 mod progress;
@@ -60,14 +61,16 @@ pub enum RestoreCommand {
         after_help = "Example:\n  mailrook restore domain example.org --key backup.key --at \"2026-12-22 14:00\" --dry-run"
     )]
     Domain(domain::DomainArguments),
-    /// Restore the entire cluster on a new machine, to a point in time
+    /// Restore the entire cluster on new machines, to a point in time
     #[command(
         after_help = "Examples:\n  mailrook restore cluster --from /mnt/backup --key backup.key\n  mailrook \
          restore cluster --from s3://mail-backup/example.org --key backup.key --at \"2026-12-22 \
          14:00\"\n  mailrook serve\n\nThe data directory must be new. Mail, UIDs, passwords, DKIM \
          keys and settings are preserved. Queued mail that may have been\nsent since is put on \
          hold and listed. Nodes of the old cluster are refused; new nodes join as usual.\nIf \
-         interrupted, run the command again to resume."
+         interrupted, run the command again to resume.\n\nIf one machine is too small, run the \
+         command on several at once, with --part 1/4, --part 2/4 and so on.\nThen start the first, \
+         and join the others to it."
     )]
     Cluster(cluster::ClusterArguments),
     /// Export mail from a backup as mbox files

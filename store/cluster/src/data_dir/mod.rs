@@ -155,6 +155,15 @@ impl DataDir {
         &self.identity
     }
 
+    /// Changes the cluster ID with which the directory is next opened.
+    pub(crate) fn save_cluster_id(&self, cluster_id: u128) -> Result<(), NodeOpenError> {
+        let mut identity = self.identity.clone();
+        identity.cluster_id = cluster_id;
+        let path = self.root.join(FORMAT);
+        replace_file(&path, identity.to_text().as_bytes())
+            .map_err(|source| io_error("writing", &path, source))
+    }
+
     /// Returns a clone of the lock, to be held while files in the directory are open.
     pub(crate) fn lock(&self) -> DirLock {
         let lock = self.lock.lock().clone();
@@ -199,6 +208,16 @@ impl DataDir {
         let to = self.free_quarantine_path(&format!("group-{shard}"))?;
         rename(from, &to)?;
         self.sync(&[GROUPS, QUARANTINE])
+    }
+
+    /// Returns the directories in the quarantine that hold a group's data.
+    pub(crate) fn quarantined_tables(&self, shard: ShardId) -> Vec<PathBuf> {
+        let prefix = format!("group-{shard}-");
+        let entries = fs::read_dir(self.quarantine_path()).into_iter().flatten();
+        (entries.flatten())
+            .filter(|entry| entry.file_name().to_string_lossy().starts_with(&prefix))
+            .map(|entry| entry.path())
+            .collect()
     }
 
     /// Deletes a group's state. If a crash interrupts this, the deletion is finished when the

@@ -25,7 +25,7 @@ use openraft::{Membership, impls::EmptyNode, vote::leader_id_adv::LeaderId};
 use thiserror::Error;
 
 use super::{
-    NodeOpenError,
+    NodeOpenError, PartIdentity,
     opened_data_dir::{LOG_BYTES_MIN, initial_log_writes},
 };
 use crate::{
@@ -112,6 +112,8 @@ pub enum ImportError {
 pub struct DataDirImport {
     dir: DataDir,
     groups: BTreeMap<ShardId, GroupImport>,
+    /// True if the node will join a cluster, and so needs the meta group only during the import.
+    is_joining: bool,
 }
 
 /// Import of one group that is in progress.
@@ -132,12 +134,32 @@ impl DataDirImport {
         shards: &[ShardId],
         plan: &str,
     ) -> Result<DataDirImport, NodeOpenError> {
+        DataDirImport::open_part(folder, shards, plan, None)
+    }
+
+    /// Like [`DataDirImport::open`], optionally for one of several machines. The `plan` must
+    /// determine the `part`.
+    ///
+    /// # Errors
+    /// See [`DataDirImport::open`].
+    pub fn open_part(
+        folder: &Path,
+        shards: &[ShardId],
+        plan: &str,
+        part: Option<PartIdentity>,
+    ) -> Result<DataDirImport, NodeOpenError> {
+        let is_joining = part.is_some_and(|part| part.joining_node.is_some());
         let dir = match open_begun(folder, plan)? {
             Some(dir) => dir,
             None => {
-                let identity = NodeIdentity::generate()
+                let mut identity = NodeIdentity::generate()
                     .map_err(|source| io_error("generating a node identity for", folder, source))?;
-                DataDir::initialize(folder, shards, &identity)?;
+                if let Some(part) = part {
+                    part.apply_to(&mut identity);
+                }
+                let mut kept = shards.to_vec();
+                kept.retain(|shard| !is_joining || *shard != ShardId::META);
+                DataDir::initialize(folder, &kept, &identity)?;
                 let path = folder.join(PLAN);
                 replace_file(&path, plan.as_bytes())
                     .map_err(|source| io_error("writing", &path, source))?;
@@ -158,7 +180,11 @@ impl DataDirImport {
             let group = GroupImport::open(&engine, &dir, *shard)?;
             groups.insert(*shard, group);
         }
-        Ok(DataDirImport { dir, groups })
+        Ok(DataDirImport {
+            dir,
+            groups,
+            is_joining,
+        })
     }
 
     /// Id of the new cluster.
@@ -186,7 +212,11 @@ impl DataDirImport {
     /// # Errors
     /// Fails if files cannot be written. The import can then be opened again.
     pub fn finish(self, target: &Path) -> Result<(), ImportError> {
-        let DataDirImport { dir, groups } = self;
+        let DataDirImport {
+            dir,
+            groups,
+            is_joining,
+        } = self;
         let mut states = Vec::new();
         for (shard, group) in groups {
             if group.stage() != ImportStage::Sealed {
@@ -194,7 +224,12 @@ impl DataDirImport {
                 return Err(NodeOpenError::Group { shard, cause }.into());
             }
             group.state.close()?;
-            states.push((shard, group.state));
+            if is_joining && shard == ShardId::META {
+                drop(group);
+                dir.remove_group(shard)?;
+            } else {
+                states.push((shard, group.state));
+            }
         }
         begin_log(&dir, &states)?;
         drop(states);

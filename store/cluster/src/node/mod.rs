@@ -23,6 +23,7 @@ mod replica_repair;
 mod replica_restart;
 mod replicas;
 mod request_handlers;
+mod restored_part;
 mod scrub;
 mod shutdown_purge;
 mod status;
@@ -33,7 +34,7 @@ mod unfreed_mail;
 use std::{
     collections::BTreeMap,
     path::Path,
-    sync::{Arc, atomic::AtomicBool},
+    sync::{Arc, Weak, atomic::AtomicBool},
     thread::JoinHandle,
     time::Duration,
 };
@@ -60,9 +61,10 @@ pub use node_options::{FaultInjection, NodeOptions};
 pub use quorum_recovery::{QuorumRecovery, ReplicaReport};
 pub use replica_repair::{RepairStage, ReplicaRepair};
 pub use replicas::CommitPosition;
+pub use restored_part::{PartIdentity, RestoredPart};
 pub use scrub::{
-    ReplicaScrubReport, ScrubDamage, ScrubOptions, ScrubPeers, ScrubReport, ScrubRequest,
-    ScrubResponse, Scrubber,
+    ChunkDonors, ReplicaScrubReport, ScrubDamage, ScrubOptions, ScrubPeers, ScrubReport,
+    ScrubRequest, ScrubResponse, Scrubber,
 };
 pub use status::NodeStatus;
 
@@ -98,6 +100,8 @@ struct NodeInner {
     fault_injection: Option<FaultInjection>,
     groups: RwLock<BTreeMap<ShardId, Arc<RaftGroup>>>,
     repair_stages: replica_repair::RepairStages,
+    /// Client of the node's [`Scrubber`], once there is one.
+    scrub_peers: Mutex<Option<Weak<dyn ScrubPeers>>>,
     /// Start of the running round of flushes and log compactions.
     maintenance_since: Mutex<Option<tokio::time::Instant>>,
     /// Replicas that cannot even run log-only, each with the cause. They are not in `groups`.
@@ -192,6 +196,7 @@ impl Node {
             crate::data_dir::io_error("generating a node identity for", data_dir, source)
         })?;
         let groups: Vec<ShardId> = (0..=shards).map(ShardId).collect();
+        RestoredPart::check_absent(data_dir)?;
         DataDir::initialize(data_dir, &groups, &identity)?;
         Ok((identity.cluster_id, NodeId(identity.node_id)))
     }

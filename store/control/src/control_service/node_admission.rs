@@ -12,7 +12,7 @@ use mailrook_store_api::DirectoryCalls;
 use mailrook_transport::{
     ClusterCa, JoinRequestHandler, JoinToken, NODE_VALIDITY, NodeRequestError,
 };
-use mailrook_types::NodeId;
+use mailrook_types::{NodeId, ShardId};
 
 use super::ControlService;
 use crate::{
@@ -77,6 +77,7 @@ impl ControlService {
         let cluster = self.node()?.cluster_id();
         let ca = self.cluster_ca().await?;
         let id = request.node.id;
+        let unplaced = self.unplaced_shards(&request.restored, id).await?;
         // Sign first, before the token is consumed.
         let signed = sign_certificate(&ca, id, &request.public_key)?;
         let (public_key, node) = (request.public_key, request.node);
@@ -85,6 +86,12 @@ impl ControlService {
             Some(roles) => meta_command::join_storeless_node(secret_hash, node, roles),
         };
         let record = context.directory.write(join).await??;
+        // The node serves its shards as soon as it starts. Of two machines with the same part, only
+        // the one that wins this compare-and-set gets a certificate.
+        for shard in unplaced {
+            let place = meta_command::set_replicas(shard, 0, vec![id]);
+            context.directory.write(place).await??;
+        }
         tracing::info!(node = %id, name = record.name, address = record.address, "a node joined");
         // A CA rotation only waits for the nodes that were members when it started, so a node that
         // joins during one must receive the latest trusted CAs.
@@ -100,6 +107,30 @@ impl ControlService {
             trusted: now.trusted,
             nodes: nodes_that_fit(nodes, id),
         })
+    }
+
+    /// Returns those of a node's restored shards that are not yet assigned to it. Fails if another
+    /// node has one of them.
+    async fn unplaced_shards(
+        &self,
+        restored: &[ShardId],
+        node: NodeId,
+    ) -> Result<Vec<ShardId>, ControlError> {
+        let directory = &self.context()?.directory;
+        let mut unplaced = Vec::new();
+        for shard in restored.iter().copied() {
+            let record = directory
+                .read(meta_query::placement(Some(shard)))
+                .await?
+                .pop();
+            let record = record.ok_or(MetaRefusal::NoSuchShard(shard))?;
+            if record.epoch == 0 {
+                unplaced.push(shard);
+            } else if record.replicas != [node] {
+                return Err(ControlError::AlreadyRestored(shard));
+            }
+        }
+        Ok(unplaced)
     }
 
     async fn is_token_valid(
@@ -220,6 +251,7 @@ mod tests {
             public_key,
             node,
             front: None,
+            restored: Vec::new(),
         }
     }
 
