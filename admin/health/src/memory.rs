@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use mailrook_admin_api::{Finding, NodeMemory, Severity, Subsystem};
-use mailrook_budget::{MemoryOwner, MemoryUse, PoolUsage, UseUsage};
+use mailrook_budget::{MemoryUse, PoolUsage, ResourceOwner, UseUsage};
 use mailrook_config::{AutoSize, Config};
 use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_sizing::{LimitSource, MemoryLimit};
@@ -20,7 +20,7 @@ const REFUSAL_REPORTED_FOR: Duration = Duration::from_secs(15 * 60);
 
 /// Addresses of the accounts whose uploads were recently evicted.
 #[derive(Default)]
-pub struct EvictedAccounts(Mutex<BTreeMap<MemoryOwner, Address>>);
+pub struct EvictedAccounts(Mutex<BTreeMap<ResourceOwner, Address>>);
 
 impl EvictedAccounts {
     /// Looks up the accounts to be named.
@@ -28,7 +28,7 @@ impl EvictedAccounts {
         let deadline = Instant::now() + LOOKUP_TIMEOUT;
         let mut addresses = BTreeMap::new();
         for usage in &pool.uses {
-            let Some(owner @ MemoryOwner::Account(id)) = evicted_owner(usage) else {
+            let Some(owner @ ResourceOwner::Account(id)) = evicted_owner(usage) else {
                 continue;
             };
             let lookup = directory.read(meta_query::account_by_id(AccountId(id)));
@@ -39,7 +39,7 @@ impl EvictedAccounts {
         *self.0.lock() = addresses;
     }
 
-    fn name(&self, owner: MemoryOwner) -> String {
+    fn name(&self, owner: ResourceOwner) -> String {
         let addresses = self.0.lock();
         addresses
             .get(&owner)
@@ -141,7 +141,7 @@ fn budget_source(config: &Config) -> &'static str {
     }
 }
 
-fn evicted_owner(usage: &UseUsage) -> Option<MemoryOwner> {
+fn evicted_owner(usage: &UseUsage) -> Option<ResourceOwner> {
     let (owner, age) = usage.last_eviction?;
     (age < REFUSAL_REPORTED_FOR).then_some(owner)
 }
@@ -211,13 +211,13 @@ mod tests {
                 since_refusal: age,
                 last_eviction: age
                     .filter(|_| memory_use == MemoryUse::Imap)
-                    .map(|age| (MemoryOwner::Account(7), age)),
+                    .map(|age| (ResourceOwner::Account(7), age)),
             }],
             top_owners: Vec::new(),
         };
         let evicted = EvictedAccounts::default();
         let address = Address::parse("a@m.test").unwrap();
-        evicted.0.lock().insert(MemoryOwner::Account(7), address);
+        evicted.0.lock().insert(ResourceOwner::Account(7), address);
         memory_problems(&config, &pool, &evicted)
     }
 

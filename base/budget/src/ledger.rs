@@ -15,7 +15,7 @@ use tokio::{sync::oneshot, time::Instant};
 
 pub(crate) use self::eviction::Evictable;
 use crate::{
-    MemoryOwner, MemoryUse, PoolUsage, UseUsage,
+    MemoryUse, PoolUsage, ResourceOwner, UseUsage,
     partitions::{Charge, Partitions},
     stall_clock::StallClock,
 };
@@ -47,7 +47,7 @@ struct UseLedger {
     partitions: Partitions,
     refusals: u64,
     last_refusal: Option<Instant>,
-    last_eviction: Option<(MemoryOwner, Instant)>,
+    last_eviction: Option<(ResourceOwner, Instant)>,
 }
 
 /// Memory that a request asks for.
@@ -63,7 +63,7 @@ pub(crate) struct Demand {
 
 pub(crate) struct Request {
     memory_use: MemoryUse,
-    owner: MemoryOwner,
+    owner: ResourceOwner,
     pub(crate) charge: Charge,
     demand: Demand,
     /// Contents of an upload, for as long as it may be evicted.
@@ -96,7 +96,7 @@ impl Ledger {
         self.uses[memory_use as usize].partitions.limit = bytes;
     }
 
-    pub(crate) fn open(&mut self, memory_use: MemoryUse, owner: MemoryOwner) -> RequestId {
+    pub(crate) fn open(&mut self, memory_use: MemoryUse, owner: ResourceOwner) -> RequestId {
         self.next_id += 1;
         let request = Request {
             memory_use,
@@ -211,11 +211,11 @@ impl Ledger {
     }
 
     pub(crate) fn usage(&self) -> PoolUsage {
-        let mut by_owner: HashMap<MemoryOwner, u64> = HashMap::new();
+        let mut by_owner: HashMap<ResourceOwner, u64> = HashMap::new();
         for Request { owner, charge, .. } in self.requests.values() {
             *by_owner.entry(*owner).or_default() += charge.bytes() + charge.excess;
         }
-        let mut top_owners: Vec<(MemoryOwner, u64)> = by_owner.into_iter().collect();
+        let mut top_owners: Vec<(ResourceOwner, u64)> = by_owner.into_iter().collect();
         top_owners.retain(|(_, bytes)| *bytes > 0);
         top_owners.sort_unstable_by_key(|(owner, bytes)| (Reverse(*bytes), *owner));
         top_owners.truncate(TOP_OWNERS);

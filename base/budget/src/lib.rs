@@ -21,6 +21,7 @@ mod tests;
 mod upload_buffer;
 mod usage;
 
+pub use mailrook_pacing::ResourceOwner;
 pub use pool::{MemoryPool, OutOfMemory, Reservation};
 pub use upload_buffer::UploadBuffer;
-pub use usage::{MemoryOwner, MemoryUse, PoolUsage, UseUsage};
+pub use usage::{MemoryUse, PoolUsage, UseUsage};

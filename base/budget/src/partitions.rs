@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use crate::MemoryOwner;
+use crate::ResourceOwner;
 
 /// Headroom is a quarter of a limit. One owner gets half of that, which must hold a JMAP request.
 const HEADROOM_DIVISOR: u64 = 4;
@@ -32,7 +32,7 @@ pub(crate) struct Partitions {
     pub(crate) limit: u64,
     headroom: u64,
     bulk: u64,
-    headroom_by_owner: HashMap<MemoryOwner, u64>,
+    headroom_by_owner: HashMap<ResourceOwner, u64>,
 }
 
 impl Charge {
@@ -62,13 +62,13 @@ impl Partitions {
         more <= self.bulk_max().saturating_sub(self.bulk)
     }
 
-    pub(crate) fn headroom_of(&self, owner: MemoryOwner) -> u64 {
+    pub(crate) fn headroom_of(&self, owner: ResourceOwner) -> u64 {
         self.headroom_by_owner.get(&owner).copied().unwrap_or(0)
     }
 
     /// Further headroom that an owner may take for a request of `bytes`. Its share is proportional
     /// to what stays free (Choudhury and Hahne's dynamic threshold), so some is always left.
-    pub(crate) fn headroom_allowance(&self, owner: MemoryOwner, bytes: u64) -> u64 {
+    pub(crate) fn headroom_allowance(&self, owner: ResourceOwner, bytes: u64) -> u64 {
         let factor = match self.is_tiny(bytes) {
             true => TINY_SHARE_FACTOR,
             false => 1,
@@ -77,7 +77,7 @@ impl Partitions {
         (factor * free).saturating_sub(self.headroom_of(owner)) / (factor + 1)
     }
 
-    pub(crate) fn replace(&mut self, owner: MemoryOwner, old: Charge, new: Charge) {
+    pub(crate) fn replace(&mut self, owner: ResourceOwner, old: Charge, new: Charge) {
         self.bulk = self.bulk - old.bulk + new.bulk;
         self.headroom = self.headroom - old.headroom + new.headroom;
         let owned = self.headroom_by_owner.entry(owner).or_default();

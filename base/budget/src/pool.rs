@@ -9,7 +9,7 @@ use tokio::{
 };
 
 use crate::{
-    MemoryOwner, MemoryUse, PoolUsage,
+    MemoryUse, PoolUsage, ResourceOwner,
     ledger::{Demand, Ledger, RequestId},
 };
 
@@ -86,7 +86,7 @@ impl MemoryPool {
     pub async fn reserve(
         &self,
         memory_use: MemoryUse,
-        owner: MemoryOwner,
+        owner: ResourceOwner,
         bytes: u64,
     ) -> Result<Reservation, OutOfMemory> {
         let mut reservation = self.open(memory_use, owner);
@@ -103,7 +103,7 @@ impl MemoryPool {
     pub async fn stage(
         &self,
         memory_use: MemoryUse,
-        owner: MemoryOwner,
+        owner: ResourceOwner,
         bytes: u64,
     ) -> Result<Reservation, OutOfMemory> {
         let area = MemoryPool {
@@ -117,7 +117,7 @@ impl MemoryPool {
     pub fn try_reserve(
         &self,
         memory_use: MemoryUse,
-        owner: MemoryOwner,
+        owner: ResourceOwner,
         bytes: u64,
     ) -> Option<Reservation> {
         self.open(memory_use, owner)
@@ -128,7 +128,7 @@ impl MemoryPool {
     pub fn try_reserve_optional(
         &self,
         memory_use: MemoryUse,
-        owner: MemoryOwner,
+        owner: ResourceOwner,
         bytes: u64,
     ) -> Option<Reservation> {
         self.open(memory_use, owner)
@@ -137,7 +137,7 @@ impl MemoryPool {
 
     /// Charges memory that is already allocated. It may be held during any wait. Bytes beyond the
     /// owner's share count only against that owner's further requests.
-    pub fn charge(&self, memory_use: MemoryUse, owner: MemoryOwner, bytes: u64) -> Reservation {
+    pub fn charge(&self, memory_use: MemoryUse, owner: ResourceOwner, bytes: u64) -> Reservation {
         let reservation = self.open(memory_use, owner);
         self.ledger.lock().charge_allocated(reservation.id, bytes);
         reservation
@@ -155,7 +155,7 @@ impl MemoryPool {
         usage
     }
 
-    pub(crate) fn open(&self, memory_use: MemoryUse, owner: MemoryOwner) -> Reservation {
+    pub(crate) fn open(&self, memory_use: MemoryUse, owner: ResourceOwner) -> Reservation {
         Reservation {
             pool: self.clone(),
             id: self.ledger.lock().open(memory_use, owner),

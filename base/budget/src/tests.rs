@@ -14,10 +14,11 @@ use tokio::{
 };
 
 use crate::{
-    MemoryOwner::Account,
     MemoryPool,
     MemoryUse::{self, Imap, Jmap, Queue, ReadAhead, Search, Smtp},
-    OutOfMemory, Reservation, UploadBuffer,
+    OutOfMemory, Reservation,
+    ResourceOwner::Account,
+    UploadBuffer,
 };
 
 const TOTAL: u64 = 18_000_000;

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 
 use crate::{
-    MemoryOwner, MemoryPool, MemoryUse, OutOfMemory, Reservation,
+    MemoryPool, MemoryUse, OutOfMemory, Reservation, ResourceOwner,
     ledger::{Demand, Evictable},
     pool::PROGRESS_TIMEOUT,
 };
@@ -51,7 +51,7 @@ impl<E: Send> Evictable for Contents<E> {
 
 impl<E: Default + Send + 'static> UploadBuffer<E> {
     /// Creates an empty buffer, which holds no memory.
-    pub fn new(pool: &MemoryPool, memory_use: MemoryUse, owner: MemoryOwner) -> UploadBuffer<E> {
+    pub fn new(pool: &MemoryPool, memory_use: MemoryUse, owner: ResourceOwner) -> UploadBuffer<E> {
         UploadBuffer::resume(pool.open(memory_use, owner), E::default(), 0)
     }
 

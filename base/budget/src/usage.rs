@@ -1,6 +1,8 @@
-//! Uses and owners of memory, and the report on them.
+//! Uses of memory, and the report on them.
 
-use std::{fmt, net::IpAddr, time::Duration};
+use std::time::Duration;
+
+use crate::ResourceOwner;
 
 /// Purpose of a reservation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -43,27 +45,6 @@ impl MemoryUse {
     }
 }
 
-/// Party that memory is charged to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum MemoryOwner {
-    /// Account, by its id.
-    Account(u64),
-    /// Clients in one network that have not logged in.
-    Network(IpAddr),
-    /// The server itself, and programs on its Unix sockets.
-    Server,
-}
-
-impl fmt::Display for MemoryOwner {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            MemoryOwner::Account(id) => write!(f, "account a{id}"),
-            MemoryOwner::Network(address) => write!(f, "{address}"),
-            MemoryOwner::Server => f.write_str("a local program"),
-        }
-    }
-}
-
 /// Snapshot of a pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PoolUsage {
@@ -76,7 +57,7 @@ pub struct PoolUsage {
     /// Figures of each use, in the order of [`MemoryUse::ALL`].
     pub uses: Vec<UseUsage>,
     /// The five owners with the most bytes, largest first.
-    pub top_owners: Vec<(MemoryOwner, u64)>,
+    pub top_owners: Vec<(ResourceOwner, u64)>,
 }
 
 /// Snapshot of one use of a pool.
@@ -93,5 +74,5 @@ pub struct UseUsage {
     /// Time since the last refusal.
     pub since_refusal: Option<Duration>,
     /// Owner of the last upload that was evicted, and the time since then.
-    pub last_eviction: Option<(MemoryOwner, Duration)>,
+    pub last_eviction: Option<(ResourceOwner, Duration)>,
 }

@@ -5,7 +5,7 @@
 
 use std::{net::IpAddr, time::Duration};
 
-use mailrook_pacing::FairQueue;
+use mailrook_pacing::{FairQueue, ResourceOwner};
 use mailrook_types::AccountId;
 use thiserror::Error;
 use tokio::task;
@@ -21,17 +21,9 @@ const BYTE_ESTIMATE: Duration = Duration::from_nanos(20);
 /// Pool that runs a bounded number of computations, with a bounded number waiting.
 #[derive(Clone, Debug)]
 pub struct BlockingPool {
-    threads: FairQueue<TaskOwner>,
+    threads: FairQueue<ResourceOwner>,
     waiting_max: usize,
-    owner: TaskOwner,
-}
-
-/// Party that is charged for a task's time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum TaskOwner {
-    Account(AccountId),
-    Network(IpAddr),
-    Server,
+    owner: ResourceOwner,
 }
 
 /// The task was not run because the queue is full or the process is shutting down. The client may
@@ -47,7 +39,7 @@ impl BlockingPool {
         BlockingPool {
             threads: FairQueue::new(running_max),
             waiting_max,
-            owner: TaskOwner::Server,
+            owner: ResourceOwner::Server,
         }
     }
 
@@ -55,7 +47,7 @@ impl BlockingPool {
     #[must_use]
     pub fn for_account(&self, account: AccountId) -> BlockingPool {
         BlockingPool {
-            owner: TaskOwner::Account(account),
+            owner: ResourceOwner::Account(account.0),
             ..self.clone()
         }
     }
@@ -65,7 +57,7 @@ impl BlockingPool {
     pub fn for_client(&self, address: Option<IpAddr>) -> BlockingPool {
         let network = address.map(client_prefix_of);
         BlockingPool {
-            owner: network.map_or(TaskOwner::Server, TaskOwner::Network),
+            owner: network.map_or(ResourceOwner::Server, ResourceOwner::Network),
             ..self.clone()
         }
     }

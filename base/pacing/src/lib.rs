@@ -8,8 +8,10 @@ mod backoff;
 mod byte_pacer;
 mod fair_queue;
 mod log_limiter;
+mod owner;
 
 pub use backoff::Backoff;
 pub use byte_pacer::BytePacer;
 pub use fair_queue::{FairQueue, Turn};
 pub use log_limiter::LogLimiter;
+pub use owner::ResourceOwner;

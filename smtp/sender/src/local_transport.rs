@@ -18,7 +18,7 @@ use mailrook_sieve_delivery::{IncomingRecipient, SieveDelivery};
 use mailrook_store_api::{
     AccountDirectory, DeliveryRequest, MailQueue, MailboxRecipient, Mailstore, PreparedMessage,
     StoreError, TransmissionBegin,
-    budget::{MemoryOwner, MemoryUse, Reservation},
+    budget::{MemoryUse, Reservation, ResourceOwner},
     meta::{LocalRecipient, RecipientResolution},
     shard::{
         ClaimedDeliveryJob, DeduplicationKey, DeliveryAckConfirmation, DeliveryOutcome,
@@ -394,7 +394,7 @@ impl LocalTransport {
         attempt: &DeliveryAttempt,
     ) -> Result<(Arc<PreparedMessage>, Reservation), DeliveryResult> {
         let sender = attempt.job.envelope.account;
-        let owner = sender.map_or(MemoryOwner::Server, |id| MemoryOwner::Account(id.0));
+        let owner = sender.map_or(ResourceOwner::Server, |id| ResourceOwner::Account(id.0));
         let peak = message_peak(attempt.job.size.into());
         let pool = self.mailstore.memory_pool();
         let memory = pool.reserve(MemoryUse::Queue, owner, peak).await;

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use mailrook_store_api::budget::{MemoryOwner, MemoryUse, OutOfMemory, Reservation, UploadBuffer};
+use mailrook_store_api::budget::{
+    MemoryUse, OutOfMemory, Reservation, ResourceOwner, UploadBuffer,
+};
 use mailrook_types::message_memory::message_peak;
 
 use crate::server::SmtpServerState;
@@ -23,7 +25,7 @@ impl MessageBuffer {
     /// Creates an empty buffer. `size` is the SIZE parameter of MAIL.
     pub(crate) fn new(
         shared: &SmtpServerState,
-        owner: MemoryOwner,
+        owner: ResourceOwner,
         size: Option<u64>,
     ) -> MessageBuffer {
         let size_max = shared.settings.smtp.message_size_max.0;

@@ -11,7 +11,7 @@ use std::{collections::VecDeque, ops::Range, task::Poll};
 
 use bytes::Bytes;
 use futures::future::{join_all, try_join};
-use mailrook_budget::{MemoryOwner, MemoryPool, MemoryUse, Reservation};
+use mailrook_budget::{MemoryPool, MemoryUse, Reservation, ResourceOwner};
 use mailrook_shard::BodyChunk;
 use mailrook_types::{AccountId, BlobHash};
 use parking_lot::Mutex;
@@ -301,7 +301,7 @@ impl Plan {
 impl PlannedReads {
     /// Reserves memory for the reads. Slow clients hold it for a long time, so nobody waits for it.
     fn try_reserve(&self, pool: &MemoryPool, account: AccountId) -> Option<Reservation> {
-        let (owner, bytes) = (MemoryOwner::Account(account.0), u64::from(self.kib) << 10);
+        let (owner, bytes) = (ResourceOwner::Account(account.0), u64::from(self.kib) << 10);
         pool.try_reserve_optional(MemoryUse::ReadAhead, owner, bytes)
     }
 }

@@ -9,7 +9,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt, TryStreamExt, stream, stream::BoxStream};
-use mailrook_budget::{MemoryOwner, MemoryPool, MemoryUse};
+use mailrook_budget::{MemoryPool, MemoryUse, ResourceOwner};
 use mailrook_shard::BodyChunk;
 use mailrook_types::{AccountId, Timestamp, UploadId};
 use serde::{Deserialize, Serialize};
@@ -148,7 +148,7 @@ impl UploadedFiles {
             async move {
                 let chunk = Vec::from(chunk?);
                 let size = chunk.len() as u64;
-                let owner = MemoryOwner::Account(account.0);
+                let owner = ResourceOwner::Account(account.0);
                 let reserving = self
                     .memory
                     .reserve(MemoryUse::Jmap, owner, CHUNK_COPIES * size);

@@ -8,7 +8,7 @@ use std::{collections::HashMap, time::Duration};
 use tokio::time::Instant;
 
 use super::{Ledger, Request, RequestId};
-use crate::MemoryOwner;
+use crate::ResourceOwner;
 
 /// Number of requests that may overtake the oldest waiter. Then none is admitted before it.
 const OVERTAKEN_MAX: u32 = 16;
@@ -55,8 +55,8 @@ impl Ledger {
         (bytes, if shares_cap { bytes } else { 0 })
     }
 
-    pub(super) fn owner_loads(&self) -> HashMap<MemoryOwner, OwnerLoad> {
-        let mut loads: HashMap<MemoryOwner, OwnerLoad> = HashMap::new();
+    pub(super) fn owner_loads(&self) -> HashMap<ResourceOwner, OwnerLoad> {
+        let mut loads: HashMap<ResourceOwner, OwnerLoad> = HashMap::new();
         for (id, request) in &self.requests {
             if request.charge.bulk > 0 || self.is_waiting(*id) {
                 let load = loads.entry(request.owner).or_default();

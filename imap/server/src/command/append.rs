@@ -11,7 +11,7 @@ use mailrook_mime::{EncodingTarget, apply_edits, plan_reencoding};
 use mailrook_net::BlockingPool;
 use mailrook_store_api::{
     AppendRequest, MessageLocation, PreparedMessage, StoreError,
-    budget::{MemoryOwner, MemoryUse, Reservation, UploadBuffer},
+    budget::{MemoryUse, Reservation, ResourceOwner, UploadBuffer},
     shard::MailboxRef,
 };
 use mailrook_types::{
@@ -197,7 +197,7 @@ pub(crate) async fn begin(
     append: &mut AppendInProgress,
     message: AppendMessage,
 ) -> Result<(), CommandError> {
-    let owner = MemoryOwner::Account(session.account()?.id.0);
+    let owner = ResourceOwner::Account(session.account()?.id.0);
     session.refresh_rights().await?;
     if let Some(replaced) = &append.replaced {
         append.replaced_location = Some(replace::locate_replaced(session, replaced)?);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::FutureExt;
-use mailrook_store_api::{Mailstore, budget::MemoryOwner};
+use mailrook_store_api::{Mailstore, budget::ResourceOwner};
 use tokio::time::{Instant, pause, sleep};
 
 use super::rig::{Rig, Wire};
@@ -37,7 +37,7 @@ async fn stalled_appends_do_not_hold_up_another_user() {
     assert_eq!(usage.waiting, 15);
     assert_eq!(
         usage.top_owners,
-        [(MemoryOwner::Account(rig.account.0), 45_000)]
+        [(ResourceOwner::Account(rig.account.0), 45_000)]
     );
     for (len, wait_max) in [(200, SECOND), (45_000, 7 * SECOND)] {
         let start = Instant::now();

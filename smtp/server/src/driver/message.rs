@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use mailrook_net::Stream;
 use mailrook_smtp_proto::{HelloName, MailCommand, MessageRefusal, SmtpReply, SmtpServiceKind};
 use mailrook_store_api::{
-    TransmissionBegin, budget::MemoryOwner, meta::LoginAccount,
+    TransmissionBegin, budget::ResourceOwner, meta::LoginAccount,
     shard::limits::CONFIRMED_KEY_RETENTION,
 };
 use mailrook_types::{ReversePath, Timestamp};
@@ -115,9 +115,9 @@ impl SessionDriver {
     pub(super) fn on_data(&mut self) {
         self.deadlines.begin_message();
         let owner = match (self.logged_in(), self.rate_limited_address().or(self.ip())) {
-            (Some(user), _) => MemoryOwner::Account(user.record.id.0),
-            (None, Some(network)) => MemoryOwner::Network(network),
-            (None, None) => MemoryOwner::Server,
+            (Some(user), _) => ResourceOwner::Account(user.record.id.0),
+            (None, Some(network)) => ResourceOwner::Network(network),
+            (None, None) => ResourceOwner::Server,
         };
         if let Some(transaction) = &mut self.transaction {
             let size = transaction.mail.size;

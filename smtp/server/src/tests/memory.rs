@@ -6,7 +6,7 @@ use futures::future::join_all;
 use mailrook_smtp_proto::SmtpServiceKind;
 use mailrook_store_api::{
     Mailstore,
-    budget::{MemoryOwner, MemoryUse},
+    budget::{MemoryUse, ResourceOwner},
 };
 use mailrook_types::message_memory::message_peak;
 use tokio::time::{Instant, sleep};
@@ -90,7 +90,7 @@ async fn waiting_for_memory_does_not_time_out_the_client() {
     let rig = small_node().await;
     let pool = rig.twin.memory_pool();
     let all = pool
-        .try_reserve(MemoryUse::Queue, MemoryOwner::Server, POOL)
+        .try_reserve(MemoryUse::Queue, ResourceOwner::Server, POOL)
         .unwrap();
     let mut client = begin_data(&rig, CLIENT, " SIZE=60000").await;
     client.send(&text(60_000)).await;

@@ -9,7 +9,7 @@ use futures::{
     future::BoxFuture,
     stream::{FuturesOrdered, StreamExt},
 };
-use mailrook_budget::{MemoryOwner, MemoryUse, Reservation};
+use mailrook_budget::{MemoryUse, Reservation, ResourceOwner};
 use mailrook_mime::{header_range, limits::SEARCHED_HEADER_BYTES_MAX};
 use mailrook_search::{MatchResult, MessageMatcher, SearchedParts};
 use mailrook_shard::EmailDetail;
@@ -36,7 +36,7 @@ pub async fn reserve_search_memory(
     account: AccountId,
     len: usize,
 ) -> Result<Reservation, ScanError> {
-    let (pool, owner) = (store.memory_pool(), MemoryOwner::Account(account.0));
+    let (pool, owner) = (store.memory_pool(), ResourceOwner::Account(account.0));
     let reserved = pool.reserve(MemoryUse::Search, owner, len as u64).await;
     reserved.map_err(|_| ScanError::Overloaded)
 }

@@ -8,7 +8,7 @@ use mailrook_jmap::Id;
 use mailrook_mime::{TransferDecoder, find_part, parse_structure, slice_range};
 use mailrook_store_api::{
     BODY_READ_MAX, BodyReadAhead, Mailstore, StoreError, StoreFuture, UploadError,
-    budget::{MemoryOwner, MemoryUse, Reservation},
+    budget::{MemoryUse, Reservation, ResourceOwner},
 };
 use mailrook_types::{AccountId, BlobHash, BodyPart, message_memory::message_peak};
 use std::sync::Arc;
@@ -83,7 +83,7 @@ impl MailAccount<'_> {
     /// more while it holds the result.
     pub(crate) async fn reserve_memory(&self, size: u64) -> Result<Reservation, StoreError> {
         let pool = self.methods.store.memory_pool();
-        let owner = MemoryOwner::Account(self.uploader().0);
+        let owner = ResourceOwner::Account(self.uploader().0);
         let peak = message_peak(size.min(self.methods.message_bytes_max as u64));
         Ok(pool.reserve(MemoryUse::Jmap, owner, peak).await?)
     }
@@ -96,7 +96,7 @@ impl MailAccount<'_> {
             size += self.blob_source_size(id).await?;
         }
         let pool = self.methods.store.memory_pool();
-        let owner = MemoryOwner::Account(self.uploader().0);
+        let owner = ResourceOwner::Account(self.uploader().0);
         Ok(pool.stage(MemoryUse::Jmap, owner, 2 * size).await?)
     }
 

@@ -8,7 +8,7 @@ use mailrook_jmap_mail::{read_range, store_set_error};
 use mailrook_smtp_server::DirectSubmission;
 use mailrook_store_api::{
     StoreError,
-    budget::{MemoryOwner, MemoryUse, Reservation},
+    budget::{MemoryUse, Reservation, ResourceOwner},
     meta::LoginAccount,
     shard::{DeduplicationKey, EmailRecord},
     shared_state::{Codec, Table},
@@ -187,7 +187,7 @@ impl SubmissionMethods {
         // The SMTP session waits for the pool while this copy exists.
         let (pool, owner) = (
             self.mailstore.memory_pool(),
-            MemoryOwner::Account(account.0),
+            ResourceOwner::Account(account.0),
         );
         let memory = pool
             .stage(MemoryUse::Jmap, owner, detail.body_size.into())

@@ -9,7 +9,7 @@ use mailrook_sasl::{FakeSaltKey, PasswordCache};
 use mailrook_smtp_server::{OutgoingMailDependencies, SmtpServerDependencies, SmtpServerSettings};
 use mailrook_store_api::{
     AppendRequest, DirectoryCalls, PreparedMessage,
-    budget::{MemoryOwner, MemoryUse},
+    budget::{MemoryUse, ResourceOwner},
     meta::{MetaCommand, NewAccount, meta_command},
     shard::MailboxRef,
 };
@@ -390,7 +390,9 @@ async fn submission_waits_for_staging_memory() {
     let pool = rig.methods.mailstore.memory_pool();
     pool.set_total(400);
     pool.set_staging(100);
-    let held = pool.stage(MemoryUse::Jmap, MemoryOwner::Server, 400).await;
+    let held = pool
+        .stage(MemoryUse::Jmap, ResourceOwner::Server, 400)
+        .await;
     let set = json!({"create": {"s": {"identityId": identity, "emailId": email}}});
     let mut call = Box::pin(rig.call("EmailSubmission/set", set));
     let early = tokio::time::timeout(Duration::from_millis(200), &mut call).await;

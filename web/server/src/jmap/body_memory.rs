@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 use mailrook_store_api::budget::{
-    MemoryOwner, MemoryPool, MemoryUse, OutOfMemory, Reservation, UploadBuffer,
+    MemoryPool, MemoryUse, OutOfMemory, Reservation, ResourceOwner, UploadBuffer,
 };
 use mailrook_types::AccountId;
 
@@ -47,7 +47,7 @@ pub(super) enum BufferError {
 impl BodyMemory {
     /// Returns an empty buffer for a request.
     pub(super) fn request(&self, user: AccountId) -> RequestBuffer {
-        let (owner, bytes_max) = (MemoryOwner::Account(user.0), self.request_bytes_max);
+        let (owner, bytes_max) = (ResourceOwner::Account(user.0), self.request_bytes_max);
         let mut upload = UploadBuffer::new(&self.pool, MemoryUse::Jmap, owner);
         upload.set_limit(bytes_max, bytes_max);
         RequestBuffer { upload, bytes_max }
@@ -56,7 +56,7 @@ impl BodyMemory {
     /// Charges a response until the last slice of the result is dropped.
     pub(super) fn response(&self, user: AccountId, mut bytes: Vec<u8>) -> Bytes {
         bytes.shrink_to_fit();
-        let owner = MemoryOwner::Account(user.0);
+        let owner = ResourceOwner::Account(user.0);
         let reservation = self.pool.charge(MemoryUse::Jmap, owner, bytes.len() as u64);
         Bytes::from_owner(BodyBuffer { bytes, reservation })
     }

@@ -18,7 +18,7 @@ use mailrook_imap_proto::response::ImapResponseCode;
 use mailrook_net::BlockingPool;
 use mailrook_store_api::{
     AppendRequest, BodyReadAhead, Mailstore, PreparedMessage,
-    budget::{MemoryOwner, MemoryUse, Reservation},
+    budget::{MemoryUse, Reservation, ResourceOwner},
     shard::{CopyResult, MailboxRef, MessageDetail, MessageIndexEntry, account_operation},
 };
 use mailrook_types::{
@@ -107,7 +107,10 @@ impl CrossAccountCopier<'_> {
         let (account, mailbox) = (self.selected.account, self.selected.id);
         let context = self.context;
         let store = &*context.store;
-        let (pool, owner) = (store.memory_pool(), MemoryOwner::Account(self.account.id.0));
+        let (pool, owner) = (
+            store.memory_pool(),
+            ResourceOwner::Account(self.account.id.0),
+        );
         let threads = context.blocking_pool.for_account(self.account.id);
         let mut pages = DetailPages::new(account, mailbox, uids.clone(), MESSAGES_AT_ONCE);
         while let Some(details) = pages.next(store).await? {

@@ -3,7 +3,7 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use mailrook_store_api::budget::{MemoryOwner, MemoryUse, Reservation};
+use mailrook_store_api::budget::{MemoryUse, Reservation, ResourceOwner};
 
 use super::{BOB, shared, wait_for_rights};
 use crate::tests::{
@@ -100,7 +100,7 @@ async fn a_move_that_fails_halfway_is_finished_with_one_copy_each() {
 fn hold_memory(rig: &Rig, cap: u64) -> Reservation {
     let pool = rig.context.store.memory_pool();
     pool.set_cap(MemoryUse::Imap, cap);
-    pool.try_reserve(MemoryUse::Imap, MemoryOwner::Server, cap)
+    pool.try_reserve(MemoryUse::Imap, ResourceOwner::Server, cap)
         .unwrap()
 }
 

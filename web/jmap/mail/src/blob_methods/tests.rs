@@ -1,7 +1,7 @@
 //! Examples of RFC 9404 §4, and what they leave open.
 
 use futures::FutureExt;
-use mailrook_store_api::budget::{MemoryOwner, MemoryUse};
+use mailrook_store_api::budget::{MemoryUse, ResourceOwner};
 use mailrook_types::SystemFlags;
 use serde_json::{Value, json};
 
@@ -170,7 +170,9 @@ async fn blob_methods_wait_for_staging_memory() {
         ("Blob/upload", upload, "created"),
         ("Blob/copy", copy, "copied"),
     ] {
-        let held = pool.stage(MemoryUse::Jmap, MemoryOwner::Server, 400).await;
+        let held = pool
+            .stage(MemoryUse::Jmap, ResourceOwner::Server, 400)
+            .await;
         let mut call = Box::pin(rig.call(method, arguments));
         assert!(call.as_mut().now_or_never().is_none(), "{method}");
         drop(held);
