@@ -194,14 +194,14 @@ impl ReadBarrier {
 
     /// Waits for the deadline. Once a quorum has confirmed the term, apply progress postpones it.
     async fn expire(&self, deadline: &mut Instant, is_confirmed: &AtomicBool, barrier: &InFlight) {
-        while Instant::now() < *deadline {
-            let next_check = Instant::now() + PROGRESS_CHECK_INTERVAL;
-            tokio::time::sleep_until(next_check.min(*deadline)).await;
-            if is_confirmed.load(Ordering::Relaxed) && self.progress.is_applying() {
+        let has_progress = || {
+            let is_applying = is_confirmed.load(Ordering::Relaxed) && self.progress.is_applying();
+            if is_applying {
                 barrier.progress();
-                *deadline = Instant::now() + BARRIER_TIMEOUT;
             }
-        }
+            is_applying
+        };
+        expire_without_progress(deadline, has_progress).await;
     }
 
     /// Runs ReadIndex in the current term. Returns false if it must be repeated.
@@ -260,6 +260,16 @@ impl ReadBarrier {
     }
 }
 
+async fn expire_without_progress(deadline: &mut Instant, has_progress: impl Fn() -> bool) {
+    while Instant::now() < *deadline {
+        let next_check = Instant::now() + PROGRESS_CHECK_INTERVAL;
+        tokio::time::sleep_until(next_check.min(*deadline)).await;
+        if has_progress() {
+            *deadline = Instant::now() + BARRIER_TIMEOUT;
+        }
+    }
+}
+
 fn stopped(fatal: Fatal<RaftTypes>) -> GroupError {
     GroupError::Stopped {
         cause: fatal.to_string(),
@@ -273,9 +283,18 @@ mod tests {
         atomic::{AtomicBool, Ordering},
     };
 
-    use tokio::sync::oneshot;
+    use tokio::{sync::oneshot, time::Instant};
 
-    use super::SharedRounds;
+    use super::{BARRIER_TIMEOUT, SharedRounds, expire_without_progress};
+
+    #[tokio::test(start_paused = true)]
+    async fn barrier_timeout_counts_from_the_last_progress() {
+        let start = Instant::now();
+        let mut deadline = start + BARRIER_TIMEOUT;
+        expire_without_progress(&mut deadline, || start.elapsed() < 3 * BARRIER_TIMEOUT).await;
+        let error = start.elapsed().abs_diff(4 * BARRIER_TIMEOUT);
+        assert!(error < BARRIER_TIMEOUT / 10, "{error:?}");
+    }
 
     #[tokio::test]
     async fn rounds_continue_after_a_panic() {

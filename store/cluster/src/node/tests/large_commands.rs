@@ -74,7 +74,9 @@ async fn abandoned_command_keeps_its_turn_and_small_commands_pass_the_queue() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn read_barrier_outlasts_its_timeout_behind_a_large_command() {
+async fn read_barrier_waits_behind_a_large_command() {
+    // The long run also outlasts the barrier's timeout.
+    let wait_ms = std::env::var_os("MAILROOK_LONG").map_or(200, |_| 5500);
     let cluster = Cluster::with_three_replicas(|_| {}).await;
     cluster.put(ONE, 1, b"before").await;
     let group = cluster.group(cluster.leader(ONE).await, ONE);
@@ -83,7 +85,7 @@ async fn read_barrier_outlasts_its_timeout_behind_a_large_command() {
     let reader = async {
         wait_until_busy(&*group).await;
         let mut barrier = group.read_barrier();
-        let early = timeout(Duration::from_millis(5500), &mut barrier).await;
+        let early = timeout(Duration::from_millis(wait_ms), &mut barrier).await;
         assert!(early.is_err(), "{early:?}");
         drop(running);
         barrier.await
