@@ -64,7 +64,9 @@ pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
         notes.subsystem(Subsystem::Disk, |notes| super::scrub::judge(notes, scrub));
     }
     if let Some(overview) = &status.queue {
-        notes.subsystem(Subsystem::Queue, |notes| queue::judge(notes, overview));
+        notes.subsystem(Subsystem::Queue, |notes| {
+            queue::judge(notes, overview, &status.reported_problems)
+        });
     }
     if let Some(backup) = &status.backup {
         notes.subsystem(Subsystem::Backup, |notes| judge_backup(notes, backup));

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use mailrook_admin_api::{
-    DestinationBacklog, QueueOverview, Severity, UndeliverableBacklog, list_shards,
+    DestinationBacklog, Finding, QueueOverview, Severity, Subsystem, UndeliverableBacklog,
+    list_shards,
 };
 use mailrook_config::TimeSpan;
 use mailrook_types::ShardId;
@@ -20,9 +21,16 @@ const NAMED_MAX: usize = 3;
 
 const ADVICE: &str = "`mailrook queue summary` shows the last error for each destination.";
 
-pub(super) fn judge(notes: &mut FindingsBuilder, queue: &QueueOverview) {
-    if let Some(first) = queue.unreached.first() {
-        let shards = queue.unreached.iter().filter_map(|shard| shard.shard);
+pub(super) fn judge(notes: &mut FindingsBuilder, queue: &QueueOverview, reported: &[Finding]) {
+    // The finding about an overloaded shard explains its slow queue, and has the remedy.
+    let is_overloaded = |shard| {
+        let name = format!("shard {}", ShardId(shard));
+        (reported.iter()).any(|of| of.subsystem == Some(Subsystem::Load) && of.about == name)
+    };
+    let mut unreached = Vec::from_iter(&queue.unreached);
+    unreached.retain(|of| !of.shard.is_some_and(is_overloaded));
+    if let Some(first) = unreached.first() {
+        let shards = unreached.iter().filter_map(|shard| shard.shard);
         let shards: Vec<ShardId> = shards.map(ShardId).collect();
         let part = match shards.is_empty() {
             true => "The queue".to_owned(),
@@ -128,6 +136,7 @@ fn names(destinations: &[&DestinationBacklog]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use mailrook_admin_api::{Finding, Severity, Subsystem};
     use serde_json::{Value, json};
 
     use crate::{problems, testing::status};
@@ -143,6 +152,28 @@ mod tests {
             .into_iter()
             .map(|problem| problem.found)
             .collect()
+    }
+
+    #[test]
+    fn overload_explains_only_its_own_unreadable_queue() {
+        let mut status = status();
+        status.queue = serde_json::from_value(json!({
+            "queued_messages": 0, "jobs": 0, "held": 0, "bytes": 0, "destinations": [],
+            "late_after_ms": 3_600_000,
+            "unreached": [{"shard": 2, "why": "no answer"}, {"shard": 3, "why": "no leader"}],
+        }))
+        .unwrap();
+        let shard = "shard 2".to_owned();
+        let overload = Finding::new(Severity::Warning, "node", &shard, "Overload.".to_owned());
+        status.reported_problems = vec![overload.in_subsystem(Subsystem::Load)];
+        let found = Vec::from_iter(problems(&status).into_iter().map(|problem| problem.found));
+        assert_eq!(
+            found,
+            [
+                "The queue of shard 3 cannot be read: no leader.",
+                "Overload."
+            ]
+        );
     }
 
     #[test]
