@@ -16,6 +16,7 @@ use super::{
     live_account::LiveAccount,
     policies::PolicyReport,
     redirects::Redirects,
+    routes::past_domains,
     shares::PastShares,
     sieve::{activate_once, current_forwarding, forward_once},
 };
@@ -131,7 +132,12 @@ pub(super) fn restore_references(
     }
     // In another cluster, the old IDs belonged to other people.
     let past = restore.directory.accounts()?;
-    if !past.iter().any(|record| restore.live.has_original(record)) {
+    let domains = past_domains(restore.directory)?;
+    let is_same_cluster = past.iter().any(|record| restore.live.has_original(record))
+        || domains
+            .iter()
+            .any(|record| restore.live.has_original_domain(record));
+    if !is_same_cluster {
         return Ok(report);
     }
     for References {

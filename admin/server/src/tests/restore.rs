@@ -5,7 +5,9 @@ use mailrook_admin_api::{
     RestoreStep, RestoredSetting,
 };
 use mailrook_store_api::{
-    PreparedMessage,
+    AccountDirectory as _, PreparedMessage,
+    disablement::Disablement,
+    restored_accounts::current_account,
     shard::{AppendBatch, BodySource, MailboxRef, NewMessage},
 };
 use mailrook_types::{Address, Flags, MailboxName, SystemFlags, Timestamp};
@@ -269,4 +271,47 @@ async fn setting_returns_once_for_each_recreated_object() {
         let reached = step(&server, RestoreStep::Recipients { address }).await;
         assert_eq!(reached, RestoreReply::Recipients(Vec::new()));
     }
+}
+
+#[tokio::test]
+async fn restored_account_takes_over_the_id_but_resumes_no_script() {
+    let server = with_account().await;
+    let user = Address::parse(USER).unwrap();
+    let old = server
+        .twin
+        .account_by_address(&user)
+        .await
+        .unwrap()
+        .unwrap()
+        .id;
+    for request in [
+        json!({"command": "account-remove", "address": USER}),
+        json!({"command": "account-add", "address": USER, "password": null}),
+        json!({"command": "account-enable", "address": USER, "enabled": false}),
+    ] {
+        server.ask(request).await;
+    }
+    assert!(current_account(&server.twin, old).await.unwrap().is_none());
+    step(&server, RestoreStep::RebindShares { removed: old.0 }).await;
+    let new = current_account(&server.twin, old)
+        .await
+        .unwrap()
+        .unwrap()
+        .id;
+
+    let name = "rules".to_owned();
+    // The script is `keep;`.
+    let add = RestoreStep::Script {
+        name: name.clone(),
+        script: "a2VlcDs=".to_owned(),
+    };
+    step(&server, add).await;
+    let activate = RestoreStep::Setting {
+        objects: Vec::new(),
+        item: "active script".to_owned(),
+        setting: Box::new(RestoredSetting::ActiveScript { name }),
+    };
+    step(&server, activate).await;
+    let disablement = Disablement::fetch(&server.twin, new).await.unwrap();
+    assert!(disablement.unwrap().value.suspends_scripts);
 }
