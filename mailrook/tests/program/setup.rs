@@ -244,7 +244,13 @@ async fn setup_yields_a_working_server_and_is_idempotent() {
     let config = mailrook_config::Config::load(&machine.config()).unwrap();
     assert!(!config.store.create, "{amended}");
     fs::rename(&config.data_dir, machine.folder.path().join("unmounted")).unwrap();
-    let convert = ["setup", "--cluster", "--node-address", "127.0.0.1"];
+    let node_address = format!("127.0.0.1:{}", machine.port("cluster"));
+    let convert = [
+        "setup",
+        "--cluster",
+        "--node-address",
+        node_address.as_str(),
+    ];
     for arguments in [&convert[..], &["setup"], &["serve"]] {
         let (code, _, said) = typed(machine.command(arguments), "");
         assert!(code == 1 && said.contains("is its disk mounted?"), "{said}");
