@@ -128,6 +128,9 @@ features! {
     ExtendedLdapSync = 14, "syncing names, contacts and permitted senders from LDAP";
 
     LeaderBackoff = 15, "reporting a node's leader backoff to its peers";
+    Rollbacks = 15, "resuming backups after a rollback";
+    LostBodies = 15, "moving an account with damaged mail";
+    ContentDigests = 15, "comparing replicas by their decoded mail";
 }
 
 impl Feature {

@@ -180,3 +180,42 @@ fn backup_omits_a_damaged_message_and_a_restore_repairs_it() {
     assert_eq!(back_up(node, &later).0, 0);
     node.done(&["backup", "verify", "--from", &later]);
 }
+
+#[test]
+fn copy_of_a_damaged_message_stops_nothing() {
+    let mut machines = start_with_message(1);
+    damage_message(&mut machines, 1);
+    let (node, guest) = (&machines.nodes[0], "b@example.test");
+    node.until_ready();
+    let add = ["account", "add", guest, "--password-stdin"];
+    assert_eq!(node.run_typing(&add, PASSWORD).0, 0);
+    let converse = |user: &str, steps: &[(&str, &str)]| {
+        let (mut imap, _) = Session::open(node.port("imap"));
+        imap.tagged("a", &format!("LOGIN {user} \"{PASSWORD}\""));
+        for &(command, expected) in steps {
+            let reply = imap.tagged("b", command);
+            assert!(reply.contains(expected), "{command}: {reply}");
+        }
+    };
+    converse(guest, &[("SETACL INBOX a@example.test lri", "b OK")]);
+    converse(
+        USER,
+        &[
+            ("SELECT INBOX", "b OK"),
+            ("COPY 1 INBOX", "b OK"),
+            (
+                "MOVE 1 \"Other Users/b@example.test/INBOX\"",
+                "b NO [CORRUPTION]",
+            ),
+            (
+                "COPY 1 \"Other Users/b@example.test/INBOX\"",
+                "b NO [CORRUPTION]",
+            ),
+            ("SELECT INBOX", "* 2 EXISTS"),
+        ],
+    );
+    for user in [USER, guest] {
+        deliver(node.port("smtp"), user, "Mail still arrives.");
+    }
+    converse(guest, &[("SELECT INBOX", "* 1 EXISTS")]);
+}

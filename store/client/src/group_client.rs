@@ -2,6 +2,7 @@
 //! a reply or its deadline passes.
 
 mod busy_leader;
+mod chunk_salvage;
 mod covered_reads;
 mod upload_limit;
 
@@ -96,6 +97,12 @@ impl GroupClient {
         self.routes.local_replica(shard)
     }
 
+    /// This process's replica of a group, if it applies changes soon after they commit.
+    pub(crate) fn current_replica(&self, shard: ShardId) -> Option<Arc<dyn ConsensusGroup>> {
+        let replica = self.local_replica(shard)?;
+        replica.capabilities().reports_changes().then_some(replica)
+    }
+
     /// Last known leader of a group, if it is another node.
     pub(crate) fn remote_leader(&self, shard: ShardId) -> Option<NodeId> {
         let leader = self.routes.leader(shard)?;
@@ -115,10 +122,7 @@ impl GroupClient {
 
     /// Opens a stream of the group's changes from another node. Returns that node and the stream.
     pub(crate) fn open_change_stream(&self, shard: ShardId) -> Option<(NodeId, NodeChannel)> {
-        let leader = self.routes.leader(shard);
-        let Some(CallTarget::Remote(node)) = self.routes.target(shard, leader) else {
-            return None;
-        };
+        let node = self.routes.remote_target(shard)?;
         let body = encode(&ChangeStreamRequest::WatchedAccounts);
         let request = wire::encode_request(shard, StoreRequestKind::Watch, &body);
         let opened =

@@ -2,10 +2,10 @@
 
 use futures::FutureExt;
 use mailrook_mailbox::{
-    ShardAnswer, ShardCommand, ShardCommandCall, ShardQuery, ShardQueryCall, ShardReply,
+    BodyChunk, ShardAnswer, ShardCommand, ShardCommandCall, ShardQuery, ShardQueryCall, ShardReply,
 };
-use mailrook_store_api::{PendingCall, StoreFuture};
-use mailrook_types::{ShardId, Timestamp};
+use mailrook_store_api::{PendingCall, StoreError, StoreFuture};
+use mailrook_types::{BlobHash, ShardId, Timestamp};
 
 use crate::StoreClient;
 
@@ -20,6 +20,17 @@ pub trait ShardClient: Send + Sync + 'static {
 
     /// Log time of a group.
     fn log_time(&self, group: ShardId) -> StoreFuture<'_, Timestamp>;
+
+    /// Reads a chunk from any replica that has it intact. Returns `None` only if all replicas have
+    /// confirmed its loss. Each replica that finds damage reports it to its scrub.
+    fn salvage_chunk(
+        &self,
+        _shard: ShardId,
+        _hash: BlobHash,
+        _number: u32,
+    ) -> StoreFuture<'_, Option<BodyChunk>> {
+        futures::future::err(StoreError::Damaged("a message is damaged".to_owned())).boxed()
+    }
 }
 
 /// Typed calls to a [`ShardClient`].
@@ -56,5 +67,14 @@ impl ShardClient for StoreClient {
 
     fn log_time(&self, group: ShardId) -> StoreFuture<'_, Timestamp> {
         self.inner.groups.log_time(group).boxed()
+    }
+
+    fn salvage_chunk(
+        &self,
+        shard: ShardId,
+        hash: BlobHash,
+        number: u32,
+    ) -> StoreFuture<'_, Option<BodyChunk>> {
+        self.inner.groups.salvage_chunk(shard, hash, number).boxed()
     }
 }

@@ -69,6 +69,9 @@ impl StoreClient {
             StoreRequestKind::CoveredQuery => {
                 self.inner.groups.serve_covered_query(&group, body).await
             }
+            StoreRequestKind::InspectChunk => {
+                self.inner.groups.serve_inspection(&group, &body).await
+            }
             StoreRequestKind::Watch => Err(GroupFailure::Internal(
                 "a change subscription must be sent as a stream request".into(),
             )),

@@ -44,16 +44,19 @@ pub(crate) enum StoreRequestKind {
     Lease,
     /// Shard query that an earlier read barrier covers. Since feature level 14.
     CoveredQuery,
+    /// Read of a chunk on this very replica, leader or not. Since feature level 15.
+    InspectChunk,
 }
 
 impl StoreRequestKind {
-    const ALL: [StoreRequestKind; 6] = [
+    const ALL: [StoreRequestKind; 7] = [
         StoreRequestKind::Propose,
         StoreRequestKind::Query,
         StoreRequestKind::Time,
         StoreRequestKind::Watch,
         StoreRequestKind::Lease,
         StoreRequestKind::CoveredQuery,
+        StoreRequestKind::InspectChunk,
     ];
 }
 

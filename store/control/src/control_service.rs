@@ -124,9 +124,9 @@ impl ControlService {
                 };
                 Ok(wire::encode_message(&response))
             }
-            ControlRequest::Digest(..) => Err(NodeRequestError::invalid(
-                "a replica digest must be requested on a stream",
-            )),
+            ControlRequest::Digest(..) | ControlRequest::ContentDigest(..) => Err(
+                NodeRequestError::invalid("a replica digest must be requested on a stream"),
+            ),
             change => {
                 self.change_group(change).await?;
                 Ok(wire::encode_message(&()))
@@ -187,6 +187,7 @@ impl ControlService {
             | ControlRequest::ReportWithBackoff(_)
             | ControlRequest::Addresses(_)
             | ControlRequest::Digest(..)
+            | ControlRequest::ContentDigest(..)
             | ControlRequest::PeerService(_) => Ok(()),
         };
         Ok(changed?)
@@ -242,11 +243,18 @@ impl NodeRequestHandler for ControlHandler {
     ) -> BoxFuture<'static, ()> {
         let service = Arc::clone(&self.0);
         async move {
-            // Any other stream is closed immediately.
-            if let (Ok(node), Ok(ControlRequest::Digest(shard, index))) =
-                (service.node(), wire::decode_message(&request))
-            {
-                digest::serve_digest(node, shard, index, stream).await;
+            let (shard, index, form) = match wire::decode_message(&request) {
+                Ok(ControlRequest::Digest(shard, index)) => {
+                    (shard, index, digest::ChunkForm::Stored)
+                }
+                Ok(ControlRequest::ContentDigest(shard, index)) => {
+                    (shard, index, digest::ChunkForm::Decoded)
+                }
+                // Any other stream is closed immediately.
+                _ => return,
+            };
+            if let Ok(node) = service.node() {
+                digest::serve_digest(node, shard, index, form, stream).await;
             }
         }
         .boxed()

@@ -6,6 +6,7 @@
 //! requester closes the stream, which cancels the read.
 
 use std::{
+    borrow::Cow,
     ops::ControlFlow,
     sync::{
         Arc,
@@ -17,8 +18,9 @@ use std::{
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_cluster::{GroupError, Node};
-use mailrook_kv::{KeySpace, KvError, ReadView, RecordError, ScanDirection, prefix_end};
-use mailrook_mailbox::PART_KEYS;
+use mailrook_kv::{KeySpace, KvError, LOST_BODY, ReadView, RecordError, ScanDirection, prefix_end};
+use mailrook_mailbox::{PART_KEYS, read_stored_chunk};
+use mailrook_store_api::decompress_chunk;
 use mailrook_transport::{ClusterNetwork, LinkState, NodeCallError, NodeChannel, TrafficClass};
 use mailrook_types::{NodeId, ShardId};
 use thiserror::Error;
@@ -28,6 +30,14 @@ use crate::wire::{self, ControlRequest, RemoteError};
 
 /// BLAKE3 of a replica's keys and values, each preceded by its length.
 pub type ReplicaDigest = [u8; 32];
+
+/// Form in which the chunks of bodies enter a digest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ChunkForm {
+    Stored,
+    /// Slower, but independent of the encoding, which a repair can change on one replica.
+    Decoded,
+}
 
 /// Reason why a replica has no digest.
 #[derive(Debug, Error)]
@@ -90,6 +100,7 @@ pub(crate) async fn digest_local_replica(
     node: Arc<Node>,
     shard: ShardId,
     index: u64,
+    form: ChunkForm,
 ) -> Result<PendingDigest, DigestError> {
     let cancel_on_drop = CancelOnDrop(Arc::default());
     let cancelled = Arc::clone(&cancel_on_drop.0);
@@ -101,7 +112,7 @@ pub(crate) async fn digest_local_replica(
             // A closed channel means that the requester has given up, which `cancelled` also
             // signals.
             let _ = start.take().map(|start| start.send(at));
-            digest = Some(compute_digest(state, &cancelled));
+            digest = Some(compute_digest(state, form, &cancelled));
         })?;
         Ok::<_, DigestError>(digest.ok_or(DigestError::NoSnapshot)??)
     });
@@ -128,9 +139,13 @@ pub(crate) async fn digest_remote_replica(
     member: NodeId,
     shard: ShardId,
     index: u64,
+    form: ChunkForm,
     network: &Arc<dyn ClusterNetwork>,
 ) -> Result<PendingDigest, DigestError> {
-    let request = wire::encode_message(&ControlRequest::Digest(shard, index));
+    let request = wire::encode_message(&match form {
+        ChunkForm::Stored => ControlRequest::Digest(shard, index),
+        ChunkForm::Decoded => ControlRequest::ContentDigest(shard, index),
+    });
     let opened = network.open_stream(member, TrafficClass::Control, request);
     let mut stream = opened?;
     let applied_index = receive_item(&mut stream).await?;
@@ -175,9 +190,10 @@ pub(crate) async fn serve_digest(
     node: Arc<Node>,
     shard: ShardId,
     index: u64,
+    form: ChunkForm,
     mut stream: NodeChannel,
 ) {
-    let reading = match digest_local_replica(node, shard, index).await {
+    let reading = match digest_local_replica(node, shard, index, form).await {
         Ok(reading) => reading,
         Err(cause) => {
             // Here and below, a closed stream means that the requester has given up.
@@ -203,12 +219,17 @@ fn encode_item<T: serde::Serialize>(received: Result<T, DigestError>) -> Bytes {
     wire::encode_message(&received.map_err(|error| RemoteError(error.to_string())))
 }
 
-fn compute_digest(state: &dyn ReadView, cancelled: &AtomicBool) -> Result<ReplicaDigest, KvError> {
+fn compute_digest(
+    state: &dyn ReadView,
+    form: ChunkForm,
+    cancelled: &AtomicBool,
+) -> Result<ReplicaDigest, KvError> {
     // Upper bound for all keys, which begin with a table tag.
     const END: [u8; 1] = [0xff];
     let mut hasher = blake3::Hasher::new();
     let mut missing_parts = 0_i64;
     for space in KeySpace::ALL {
+        let mut read = Ok(());
         state.scan(
             space,
             &[],
@@ -218,7 +239,14 @@ fn compute_digest(state: &dyn ReadView, cancelled: &AtomicBool) -> Result<Replic
                 if key.starts_with(PART_KEYS) {
                     missing_parts += if space == KeySpace::Body { -1 } else { 1 };
                 }
-                for bytes in [key, value] {
+                let value = match compared_value(state, form, space, key, value) {
+                    Ok(value) => value,
+                    Err(error) => {
+                        read = Err(error);
+                        return ControlFlow::Break(());
+                    }
+                };
+                for bytes in [key, &value[..]] {
                     hasher.update(&(bytes.len() as u64).to_le_bytes());
                     hasher.update(bytes);
                 }
@@ -228,11 +256,30 @@ fn compute_digest(state: &dyn ReadView, cancelled: &AtomicBool) -> Result<Replic
                 }
             },
         )?;
+        read?;
     }
     if missing_parts != 0 {
         read_parts(state, cancelled)?;
     }
     Ok(*hasher.finalize().as_bytes())
+}
+
+/// Returns the bytes that stand for a stored value in the digest. Fails for a lost chunk.
+fn compared_value<'a>(
+    state: &dyn ReadView,
+    form: ChunkForm,
+    space: KeySpace,
+    key: &[u8],
+    stored: &'a [u8],
+) -> Result<Cow<'a, [u8]>, KvError> {
+    let is_chunk = space == KeySpace::Body && !key.starts_with(PART_KEYS);
+    if is_chunk && (form == ChunkForm::Decoded || stored == LOST_BODY) {
+        let chunk = read_stored_chunk(state, key)?;
+        if let Some(Ok(decoded)) = chunk.map(decompress_chunk) {
+            return Ok(Cow::Owned(decoded));
+        }
+    }
+    Ok(Cow::Borrowed(stored))
 }
 
 /// Reads each part by its key. The replica fails the read of a missing one, and has it repaired.
@@ -290,8 +337,32 @@ mod tests {
             let mut batch = KvWriteBatch::default();
             batch.put(space, [PART_KEYS, b"digest".as_slice()].concat(), vec![1]);
             store.write(batch).unwrap();
-            let digest = compute_digest(&Replica(store.snapshot()), &AtomicBool::new(false));
+            let digest = compute_digest(
+                &Replica(store.snapshot()),
+                ChunkForm::Stored,
+                &AtomicBool::new(false),
+            );
             assert_eq!(digest.is_ok(), is_whole);
         }
+    }
+
+    fn digest_of_chunk(stored: &[u8], form: ChunkForm) -> Result<ReplicaDigest, KvError> {
+        let (store, mut batch) = (MemoryStore::new(), KvWriteBatch::default());
+        batch.put(KeySpace::Body, vec![0x22], stored.to_vec());
+        store.write(batch).unwrap();
+        compute_digest(&store.snapshot(), form, &AtomicBool::new(false))
+    }
+
+    #[test]
+    fn decoded_digest_depends_on_the_content_only() {
+        let digest = |stored: &[u8]| digest_of_chunk(stored, ChunkForm::Decoded).unwrap();
+        // Uncompressed, and as an LZ4 block.
+        assert_eq!(digest(b"xyz\x01"), digest(b"\x03\0\0\0\x30xyz\x02"));
+        assert_ne!(digest(b"xyz\x01"), digest(b"xyy\x01"));
+    }
+
+    #[test]
+    fn replica_with_a_lost_chunk_has_no_digest() {
+        digest_of_chunk(LOST_BODY, ChunkForm::Stored).unwrap_err();
     }
 }

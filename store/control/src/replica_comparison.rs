@@ -7,12 +7,13 @@ use futures::future::join_all;
 use mailrook_cluster::Node;
 use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_transport::ClusterNetwork;
-use mailrook_types::{NodeId, ShardId};
+use mailrook_types::{Feature, NodeId, ShardId};
 
 use crate::{
     cluster_state::{ClusterState, fetch_cluster_state},
     digest::{
-        DigestError, PendingDigest, ReplicaDigest, digest_local_replica, digest_remote_replica,
+        ChunkForm, DigestError, PendingDigest, ReplicaDigest, digest_local_replica,
+        digest_remote_replica,
     },
 };
 
@@ -63,11 +64,34 @@ pub async fn compare_replicas(
     node: &Arc<Node>,
     network: &Arc<dyn ClusterNetwork>,
 ) -> Result<(ReplicaComparison, ReplicaChecks), StoreError> {
+    let stored = compare_in_form(directory, shard, ChunkForm::Stored, node, network).await?;
+    if stored.0 != ReplicaComparison::Differ {
+        return Ok(stored);
+    }
+    let view = fetch_cluster_state(directory, node, network).await?;
+    if view.settings.feature_level < Feature::ContentDigests.level() {
+        return Ok(stored);
+    }
+    let decoded = compare_in_form(directory, shard, ChunkForm::Decoded, node, network).await?;
+    Ok(match decoded.0 {
+        ReplicaComparison::Equal | ReplicaComparison::Differ => decoded,
+        // The difference stands unless it is explained.
+        ReplicaComparison::Unreadable | ReplicaComparison::NotComparable => stored,
+    })
+}
+
+async fn compare_in_form(
+    directory: &dyn AccountDirectory,
+    shard: ShardId,
+    form: ChunkForm,
+    node: &Arc<Node>,
+    network: &Arc<dyn ClusterNetwork>,
+) -> Result<(ReplicaComparison, ReplicaChecks), StoreError> {
     let mut copies = ReplicaChecks::new();
     for ahead in AHEAD {
         // Refetch the state, because reading the previous groups may have taken hours.
         let view = fetch_cluster_state(directory, node, network).await?;
-        let readings = begin_digests(&view, shard, ahead, node, network).await;
+        let readings = begin_digests(&view, shard, ahead, form, node, network).await;
         if are_at_same_index(&readings) {
             copies = finish(readings).await;
             break;
@@ -85,6 +109,7 @@ async fn begin_digests(
     view: &ClusterState,
     shard: ShardId,
     ahead: u64,
+    form: ChunkForm,
     node: &Arc<Node>,
     network: &Arc<dyn ClusterNetwork>,
 ) -> PendingDigests {
@@ -98,8 +123,8 @@ async fn begin_digests(
         let member = NodeId(*member);
         let reading = async {
             match member == node.node_id() {
-                true => digest_local_replica(Arc::clone(node), shard, index).await,
-                false => digest_remote_replica(member, shard, index, network).await,
+                true => digest_local_replica(Arc::clone(node), shard, index, form).await,
+                false => digest_remote_replica(member, shard, index, form, network).await,
             }
         };
         let begun = tokio::time::timeout(BEGIN_MAX, reading).await;

@@ -55,6 +55,9 @@ pub(crate) enum ControlRequest {
     /// Like [`ControlRequest::ReportWithHealth`], followed by a flag for the node's leader backoff.
     /// Requires [`Feature::LeaderBackoff`](mailrook_types::Feature::LeaderBackoff).
     ReportWithBackoff(Option<MemberListDigest>),
+    /// Like [`ControlRequest::Digest`], but of decoded chunks. Requires
+    /// [`Feature::ContentDigests`](mailrook_types::Feature::ContentDigests).
+    ContentDigest(ShardId, u64),
 }
 
 /// Wire form of an error inside a reply: its text. The receiver converts it to a typed error.
@@ -112,5 +115,11 @@ mod tests {
     fn remote_error_is_encoded_as_a_plain_string() {
         let reply = Err::<u64, _>(RemoteError("no".to_owned()));
         assert_eq!(encode_message(&reply), b"\0\x01\x02no"[..]);
+    }
+
+    #[test]
+    fn content_digest_request_keeps_its_encoding() {
+        let request = ControlRequest::ContentDigest(ShardId(1), 2);
+        assert_eq!(encode_message(&request)[..], [0, 17, 1, 2]);
     }
 }

@@ -50,6 +50,10 @@ impl KeySpace {
     pub const ALL: [KeySpace; 3] = [KeySpace::Index, KeySpace::Detail, KeySpace::Body];
 }
 
+/// Placeholder in [`KeySpace::Body`] for a chunk that a transfer could not read. Readers must treat
+/// it as damage. To earlier releases it is an LZ4 chunk with an invalid length, which they refuse too.
+pub const LOST_BODY: &[u8] = b"\xff\xff\xff\xfflost\x02";
+
 /// Direction of a range scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScanDirection {

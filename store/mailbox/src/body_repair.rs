@@ -4,7 +4,7 @@
 //! values of [`KeySpace::Body`] that the index already refers to, and they decode to the same bytes
 //! as before. A value that cannot be read never fails the command.
 
-use mailrook_kv::{KeySpace, KvError};
+use mailrook_kv::{KeySpace, KvError, LOST_BODY};
 
 use crate::{
     AppendBatch, BodyChunk, BodySource, MailboxRef, NewMessageBody, body, key, part,
@@ -61,7 +61,7 @@ fn repair_from_chunk(
     intact: &BodyChunk,
 ) -> Result<(), KvError> {
     let stored = read_chunk(view, &chunk_key);
-    if stored.as_ref() == Some(intact) {
+    if stored.as_ref() == Some(intact) || *intact == stored_chunk::lost_chunk() {
         return Ok(());
     }
     let mut by_digest = None;
@@ -130,7 +130,7 @@ fn read_chunk(view: &dyn WriteView, key: &[u8]) -> Option<BodyChunk> {
 /// Like [`read_chunk`], but returns the stored value with its format byte, and reads no parts.
 fn read_value(view: &dyn WriteView, key: &[u8]) -> Option<Vec<u8>> {
     let value = view.get(KeySpace::Body, key).ok()?;
-    value.filter(|value| value.len() > 1)
+    value.filter(|value| value.len() > 1 && value.as_slice() != LOST_BODY)
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //!
 //! The last byte of a value names its format, so that it can be stripped without copying.
 
-use mailrook_kv::{KeySpace, KvError, ReadView};
+use mailrook_kv::{KeySpace, KvError, LOST_BODY, ReadView};
 
 use crate::{
     BodyChunk, BodyChunkCodec, SplitChunk, field_reader::Damage, key, part, transaction::WriteView,
@@ -25,6 +25,14 @@ pub fn chunk_part_keys(stored: &[u8]) -> Vec<Vec<u8>> {
     split.map_or_else(Vec::new, |split| {
         split.parts.into_iter().map(key::part).collect()
     })
+}
+
+/// Chunk that a move sends in place of an unreadable one. It is stored as [`LOST_BODY`].
+pub fn lost_chunk() -> BodyChunk {
+    BodyChunk {
+        codec: BodyChunkCodec::Lz4,
+        bytes: LOST_BODY[..LOST_BODY.len() - 1].to_vec(),
+    }
 }
 
 /// Stores a chunk under a key that is not in use.
@@ -70,10 +78,16 @@ pub(crate) fn self_contained(chunk: &BodyChunk) -> Vec<u8> {
 }
 
 /// Returns a chunk exactly as it was put.
-pub(crate) fn get(view: &dyn ReadView, key: &[u8]) -> Result<Option<BodyChunk>, KvError> {
+///
+/// # Errors
+/// Reading fails, or the chunk or one of its parts is damaged.
+pub fn get(view: &dyn ReadView, key: &[u8]) -> Result<Option<BodyChunk>, KvError> {
     let Some(mut bytes) = view.get(KeySpace::Body, key)? else {
         return Ok(None);
     };
+    if bytes == LOST_BODY {
+        return Err(Damage("a chunk of a body is lost").into());
+    }
     let codec = match bytes.pop() {
         Some(RAW) => BodyChunkCodec::Raw,
         Some(LZ4) => BodyChunkCodec::Lz4,

@@ -9,7 +9,9 @@
 
 use std::{ops::ControlFlow, path::Path, sync::Arc};
 
-use mailrook_kv::{BodyKeyDecoder, KeySpace, KvError, KvWriteBatch, ReadView, ScanDirection};
+use mailrook_kv::{
+    BodyKeyDecoder, KeySpace, KvError, KvWriteBatch, LOST_BODY, ReadView, ScanDirection,
+};
 use rocksdb::{
     BoundColumnFamily, DB, DBRawIteratorWithThreadMode, ErrorKind, Options, ReadOptions,
 };
@@ -17,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     DamagedChunk, GroupStateStore,
+    lost_bodies::LOST,
     rocksdb_engine::{METADATA_FAMILY, column_family_name},
     rocksdb_store::{RocksDbStore, kv_error},
 };
@@ -28,7 +31,7 @@ pub(crate) const DAMAGED_CHUNKS_MAX: usize = 100;
 const KEY_BYTES_MAX: usize = 64;
 
 /// Cause of damage for a body that is absent although its record exists.
-const MISSING: &str = "a part of an attachment is missing";
+pub(super) const MISSING: &str = "a part of an attachment is missing";
 
 /// Callback that receives the size of each record read. It may sleep, or end the slice.
 pub(crate) type ReadObserver<'a> = &'a mut dyn FnMut(usize) -> ControlFlow<()>;
@@ -103,10 +106,6 @@ impl GroupStateStore {
     /// Rewrites a chunk, using the local value if it is still cached, and `intact` otherwise. The
     /// logical state does not change, so no log entry is needed. The repair is durable after the
     /// next flush.
-    ///
-    /// `intact` must be another replica's value at an entry that this replica has applied, and no
-    /// earlier than the entry at which the chunk was found unreadable. If the chunk is still
-    /// unreadable, no command has written it since.
     pub(crate) fn rewrite_chunk(
         &self,
         key: &[u8],
@@ -132,13 +131,17 @@ impl GroupStateStore {
     }
 }
 
-/// Reads a body. Its absence is damage if the index record with the same key references it.
+/// Reads a body. A placeholder is damage, and so is its absence if the index record with the same
+/// key references it.
 pub(crate) fn read_body(
     view: &dyn ReadView,
     key: &[u8],
     body_keys: Option<BodyKeyDecoder>,
 ) -> Result<Option<Vec<u8>>, KvError> {
     let body = view.get(KeySpace::Body, key)?;
+    if body.as_deref() == Some(LOST_BODY) {
+        return Err(KvError::Damaged(LOST.to_owned()));
+    }
     // Saves a lookup for tables without bodies, which the decoder recognises by the key alone.
     let owns_nothing = |decode: BodyKeyDecoder| decode(key, &[]).is_ok_and(|keys| keys.is_empty());
     if body.is_some() || body_keys.is_none_or(owns_nothing) {
@@ -290,6 +293,9 @@ impl<'a> UncachedFamily<'a> {
                     key: key.to_vec(),
                     cause: MISSING.to_owned(),
                 });
+            }
+            if body_keys.is_some() && record.is_none() && bytes == LOST_BODY {
+                missing.push(DamagedChunk::lost(key.to_vec()));
             }
             key.clone_into(next);
             next.push(0);
@@ -531,5 +537,24 @@ mod tests {
             1,
             "obsolete files are deleted again"
         );
+    }
+
+    #[test]
+    fn placeholder_is_found_and_can_be_rewritten() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = fresh(dir.path());
+        let mut batch = KvWriteBatch::default();
+        batch.put(KeySpace::Body, vec![7], LOST_BODY.to_vec());
+        state.commit(batch, AppliedState::default()).unwrap();
+        state.flush().unwrap();
+        let body_keys: BodyKeyDecoder = |_, _| Ok(Vec::new());
+        let slice = state.scrub(ScrubPosition::default(), Some(body_keys), &mut |_| {
+            ControlFlow::Continue(())
+        });
+        assert_eq!(slice.unwrap().chunks, [DamagedChunk::lost(vec![7])]);
+        let rewrite = |value| state.rewrite_chunk(&[7], value, Some(body_keys)).unwrap();
+        assert_eq!(rewrite(None), ChunkRewrite::Unreadable);
+        assert_eq!(rewrite(Some(vec![9])), ChunkRewrite::Rewritten);
+        assert_eq!(state.intact_body(&[7]), Some(vec![9]));
     }
 }

@@ -22,6 +22,7 @@ mod blob_garbage;
 mod damage;
 mod disk_check;
 mod empty_ranges;
+mod lost_bodies;
 mod nonblocking;
 mod progress_view;
 mod read_at_entry;
@@ -29,6 +30,7 @@ mod record_cache;
 mod rocksdb_engine;
 mod rocksdb_store;
 mod rocksdb_view;
+mod salvage;
 mod skip_scan;
 mod snapshot_install;
 mod staging;
@@ -55,8 +57,10 @@ pub(crate) use damage::{Damage, DamageTracker, DamagedChunk};
 pub(crate) use disk_check::{
     ChunkRewrite, DAMAGED_CHUNKS_MAX, ScrubPosition, ScrubSlice, read_body,
 };
+pub(crate) use lost_bodies::{LOST_CHUNKS_MAX, lost_chunks};
 pub(crate) use progress_view::ProgressView;
 pub(crate) use rocksdb_engine::RocksDbEngine;
+pub(crate) use salvage::salvage_chunk;
 pub(crate) use staging::{StagingBase, StateSize, folder_bytes, read_uncached, state_size};
 pub use state_store::{SnapshotVisitor, StateStore, StateStoreEngine};
 pub(crate) use table_compaction::{CompactionError, check_room};

@@ -1,5 +1,6 @@
 //! Executes one claimed account move: copy, cutover to the target shard, and cleanup.
 
+mod body_reader;
 mod copy;
 mod unrecorded_moves;
 
@@ -18,6 +19,7 @@ use mailrook_store_client::ShardCalls;
 use mailrook_types::{AccountId, ShardId};
 use tokio::time::{Instant, timeout};
 
+use self::body_reader::BodyReader;
 use super::AccountMover;
 
 /// Once a copy round transfers less than this, the account is fenced and the remaining data is
@@ -67,6 +69,7 @@ pub(super) struct ActiveMove<'m> {
     account_move: AccountMove,
     fencing_token: MoveFencingToken,
     copy_progress: AccountCopyProgress,
+    bodies: BodyReader,
     started: Instant,
     progress_saved: Instant,
 }
@@ -91,6 +94,7 @@ impl<'m> ActiveMove<'m> {
                 move_id: claimed.id,
                 takeover: claimed.takeover,
             },
+            bodies: BodyReader::new(Arc::clone(&mover.shards), claimed.from),
             account_move: claimed,
             started: now,
             progress_saved: now,

@@ -204,3 +204,35 @@ fn move_does_not_rely_on_a_damaged_body() {
         crate::ShardAnswer::BodiesMissing(vec![body(1).hash])
     );
 }
+
+#[test]
+fn placeholder_is_damage_until_the_message_arrives() {
+    for chunk in [text_chunk(), split_chunk(&["one"])] {
+        for (was_uploaded, is_uploaded) in TRANSFERS {
+            let (world, lost) = (World::new(), crate::lost_chunk());
+            let read = || crate::body::chunks(&world.store.snapshot(), &body(1).hash, 0, 1);
+            apply(&world, &commands(1, TO_INBOX, 1, &lost, was_uploaded));
+            assert_eq!(values(&world.store)[0].1, b"\xff\xff\xff\xfflost\x02");
+            assert!(matches!(read(), Err(KvError::Damaged(_))));
+            apply(&world, &commands(2, TO_INBOX, 1, &chunk, is_uploaded));
+            assert_eq!(read().unwrap(), Some(vec![chunk.clone()]));
+        }
+    }
+}
+
+#[test]
+fn placeholder_does_not_replace_a_chunk_with_a_damaged_part() {
+    for (was_uploaded, is_uploaded) in TRANSFERS {
+        let (world, chunk, lost) = (World::new(), split_chunk(&["one"]), crate::lost_chunk());
+        apply(&world, &commands(1, TO_INBOX, 1, &chunk, was_uploaded));
+        corrupt(&world.store, 1);
+        let before = values(&world.store);
+        apply(&world, &commands(2, TO_INBOX, 1, &lost, is_uploaded));
+        assert_eq!(values(&world.store), before);
+        let found = crate::inspect_chunk(&Checksummed(&world.store.snapshot()), &body(1).hash, 0);
+        assert_eq!(
+            found.unwrap(),
+            crate::ChunkCondition::Damaged(before[1].0.clone())
+        );
+    }
+}

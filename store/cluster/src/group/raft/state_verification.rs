@@ -1,15 +1,21 @@
 //! Verifies the entire state before it is copied to a group's second replica.
 //!
-//! A sole replica keeps serving its intact data despite damage. A new replica would either fail to
-//! catch up or inherit the damage, so none is added until everything is readable.
+//! A sole replica keeps serving its intact data despite damage. A transfer passes over damaged bodies,
+//! but would fail at any other damage, so no replica is added until all records are readable.
 
 use std::{ops::ControlFlow, sync::Arc};
 
 use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection};
 use tokio::sync::OwnedMutexGuard;
 
-use super::{raft_group::RaftGroup, replica_state::ReplicaState};
-use crate::{GroupError, simulation::run_blocking, state::GroupStateStore};
+use super::{
+    raft_group::RaftGroup, replica_state::ReplicaState, snapshot_sender::TemporaryCheckpoint,
+};
+use crate::{
+    GroupError,
+    simulation::run_blocking,
+    state::{Damage, GroupStateStore},
+};
 
 /// Upper bound for all keys. The first byte of a key is a table tag, which is always lower.
 const KEY_END: [u8; 1] = [0xff];
@@ -32,7 +38,17 @@ impl StateVerification {
     ) -> Result<(), KvError> {
         let mut read = Ok(());
         state.visit(&mut |snapshot| read = self.resume_in_snapshot(snapshot, replica_state))?;
-        read
+        match (read, KeySpace::ALL.get(self.spaces_done)) {
+            // Bodies come last. A transfer needs only that their files open.
+            (Err(KvError::Damaged(cause)), Some(KeySpace::Body)) => {
+                let folder = state.checkpoint_folder("verification");
+                state.checkpoint(&folder)?;
+                drop(TemporaryCheckpoint { folder });
+                state.report_damage(Damage::Unlocated(cause));
+                Ok(())
+            }
+            (read, _) => read,
+        }
     }
 
     fn resume_in_snapshot(
@@ -69,7 +85,7 @@ impl StateVerification {
 }
 
 impl RaftGroup {
-    /// Reads the rest of the state. Fails if a part of it is damaged.
+    /// Reads the rest of the state. Fails if it has damage that a transfer cannot pass over.
     pub(super) async fn verify_state(
         &self,
         mut verification: OwnedMutexGuard<StateVerification>,
@@ -86,9 +102,8 @@ impl RaftGroup {
         match read {
             Ok(()) => Ok(verification),
             Err(KvError::Damaged(what)) => Err(refused(format!(
-                "stored data is damaged, and a new replica would inherit the damage: delete the \
-                 messages that cannot be opened, or restore the data directory from a backup \
-                 ({what})"
+                "stored data is damaged, and a new replica would inherit the damage: restore the \
+                 data directory from a backup ({what})"
             ))),
             Err(error) => Err(refused(error.to_string())),
         }

@@ -17,7 +17,10 @@ use tokio::time::Instant;
 
 use crate::{
     data_dir::replace_file,
-    state::{Damage, DamagedChunk, ScrubPosition, ScrubSlice},
+    state::{
+        DAMAGED_CHUNKS_MAX, Damage, DamagedChunk, LOST_CHUNKS_MAX, ScrubPosition, ScrubSlice,
+        lost_chunks,
+    },
 };
 
 /// Delay before a new replica's first pass, so that it does not compete with the load after a
@@ -60,6 +63,7 @@ impl ScrubRecord {
             Ok(record) if record.folder == name => record,
             _ => ScrubRecord {
                 folder: name.into_owned(),
+                chunks: lost_chunks(folder),
                 ..ScrubRecord::default()
             },
         }
@@ -232,6 +236,25 @@ impl ScrubProgress {
         self.request_urgently();
     }
 
+    /// Bounds the list of unrepaired chunks. Too many corrupt ones call for a rebuild. Lost ones
+    /// do not, because the rebuild would pass over them again.
+    pub(super) fn limit_chunks(&mut self) {
+        let (mut lost, mut corrupt) = (0_usize, 0_usize);
+        self.record.chunks.retain(|chunk| {
+            let (count, max) = match chunk.is_lost() {
+                true => (&mut lost, LOST_CHUNKS_MAX),
+                false => (&mut corrupt, DAMAGED_CHUNKS_MAX),
+            };
+            *count += 1;
+            *count <= max
+        });
+        if corrupt > DAMAGED_CHUNKS_MAX {
+            self.record_file_damage(format!(
+                "more than {DAMAGED_CHUNKS_MAX} chunks cannot be read"
+            ));
+        }
+    }
+
     pub(super) fn record_file_damage(&mut self, cause: String) {
         self.record.file_damage = Some(cause);
         if let Some(pass) = &mut self.record.pass {
@@ -339,5 +362,19 @@ mod tests {
         assert_eq!(fs::read_to_string(record_path(&folder)).unwrap(), SAMPLE);
         let other = ScrubRecord::load(&dir.path().join("state-3"));
         assert_eq!((other.last_pass_ms, other.damage()), (None, None));
+    }
+
+    #[tokio::test]
+    async fn only_corrupt_chunks_call_for_a_rebuild() {
+        let mut progress = ScrubProgress::new(ScrubRecord::default());
+        progress.record.chunks = vec![DamagedChunk::lost(vec![1]); LOST_CHUNKS_MAX + 1];
+        progress.limit_chunks();
+        assert_eq!(progress.record.chunks.len(), LOST_CHUNKS_MAX);
+        assert_eq!(progress.record.file_damage, None);
+        for chunk in &mut progress.record.chunks {
+            chunk.cause = "CRC".to_owned();
+        }
+        progress.limit_chunks();
+        assert!(progress.record.file_damage.is_some());
     }
 }

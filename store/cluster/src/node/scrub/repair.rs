@@ -10,20 +10,24 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use mailrook_kv::{KeySpace, KvError};
+use mailrook_kv::KvError;
 use mailrook_types::{NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
-use super::{ScrubbedReplica, Scrubber, peer_calls, progress::ScrubProgress};
+use super::{
+    ScrubbedReplica, Scrubber,
+    donors::{ChunkDonors, other_members, supply_chunk},
+    progress::ScrubProgress,
+};
 use crate::{
-    ConsensusGroup, GroupStatus, RepairStage,
+    GroupStatus, RepairStage,
     group::raft::RaftGroup,
     simulation::run_blocking,
-    state::{ChunkRewrite, DAMAGED_CHUNKS_MAX, GroupStateStore},
+    state::{ChunkRewrite, GroupStateStore},
 };
 
 /// Timeout for a replica to apply an entry that another replica has already applied.
-const ENTRY_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const ENTRY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Client for the scrubbers on other nodes.
 pub trait ScrubPeers: Send + Sync + 'static {
@@ -44,7 +48,7 @@ pub enum ScrubRequest {
         shard: ShardId,
         /// Key of the chunk.
         key: Vec<u8>,
-        /// Log index that the replica must have applied first.
+        /// Log index that the replica must have applied first; 0 for a copy of any age.
         index: u64,
     },
     /// Asks whether a replica is intact and running, and triggers a scrub if that is unknown.
@@ -83,7 +87,10 @@ impl Scrubber {
                 self.start_pass();
                 Some(ScrubResponse::Confirmed)
             }
-            ScrubRequest::Chunk { shard, key, index } => self.read_chunk(shard, key, index).await,
+            ScrubRequest::Chunk { shard, key, index } => {
+                let found = supply_chunk(&self.node, shard, key, index).await;
+                found.map(|(index, value)| ScrubResponse::Chunk { index, value })
+            }
             ScrubRequest::ConfirmIntact {
                 shard,
                 age_ms,
@@ -94,23 +101,6 @@ impl Scrubber {
             }
         };
         response.unwrap_or(ScrubResponse::Declined)
-    }
-
-    async fn read_chunk(&self, shard: ShardId, key: Vec<u8>, index: u64) -> Option<ScrubResponse> {
-        let (group, _) = self.replica(shard)?;
-        let read = with_state(&group, move |state| {
-            let mut response = None;
-            state.visit_at_entry(index, ENTRY_TIMEOUT, &mut |view, applied| {
-                let value = view.get(KeySpace::Body, &key).ok().flatten();
-                let value = value.filter(|_| applied >= index);
-                response = value.map(|value| ScrubResponse::Chunk {
-                    index: applied,
-                    value,
-                });
-            })?;
-            Ok(response)
-        });
-        read.await.ok()?
     }
 
     async fn confirm_intact(
@@ -132,12 +122,7 @@ impl Scrubber {
             tracing::warn!(shard = %group.shard(), %error, "cannot repair damaged chunks; will retry");
         }
         let mut progress = replica.progress.lock();
-        if progress.record.chunks.len() > DAMAGED_CHUNKS_MAX {
-            progress.record.chunks.truncate(DAMAGED_CHUNKS_MAX);
-            progress.record_file_damage(format!(
-                "more than {DAMAGED_CHUNKS_MAX} chunks cannot be read"
-            ));
-        }
+        progress.limit_chunks();
         progress.repair_backoff.extend();
     }
 
@@ -147,22 +132,20 @@ impl Scrubber {
         replica: &ScrubbedReplica,
     ) -> Result<(), KvError> {
         let chunks = replica.progress.lock().record.chunks.clone();
-        let mut donors = self.other_voters(&group.status());
+        let mut donors =
+            (self.node.upgrade()).and_then(|node| ChunkDonors::new(&node, group.shard()));
         let (mut resolved, mut repaired) = (Vec::new(), 0);
         for chunk in chunks {
             // A read that overlapped the last repair reports its chunk again. If no donor is
             // needed, that is the same damage, and is not counted twice.
             let was_repaired = replica.last_repaired.lock().contains(&chunk.key);
             if was_repaired
-                && self
-                    .repair_chunk(group, &chunk.key, &mut Vec::new())
-                    .await?
-                    != ChunkRewrite::Unreadable
+                && repair_chunk(group, &chunk.key, None).await? != ChunkRewrite::Unreadable
             {
                 resolved.push(chunk);
                 continue;
             }
-            match self.repair_chunk(group, &chunk.key, &mut donors).await? {
+            match repair_chunk(group, &chunk.key, donors.as_mut()).await? {
                 ChunkRewrite::Unreadable => continue,
                 ChunkRewrite::Deleted => {}
                 ChunkRewrite::Rewritten => repaired += 1,
@@ -187,46 +170,9 @@ impl Scrubber {
         Ok(())
     }
 
-    /// Repairs one chunk. Peers that do not respond are removed from the list of donors.
-    async fn repair_chunk(
-        &self,
-        group: &Arc<RaftGroup>,
-        key: &[u8],
-        donors: &mut Vec<NodeId>,
-    ) -> Result<ChunkRewrite, KvError> {
-        let rewrite = |intact: Option<Vec<u8>>| {
-            let (key, body_keys) = (key.to_vec(), group.body_key_decoder());
-            with_state(group, move |state| {
-                state.rewrite_chunk(&key, intact, body_keys)
-            })
-        };
-        let rewritten = rewrite(None).await?;
-        if rewritten != ChunkRewrite::Unreadable {
-            return Ok(rewritten);
-        }
-        let call = peer_calls::chunk(group.shard(), key.to_vec(), group.state().applied_index());
-        for donor in donors.clone() {
-            match peer_calls::send(&*self.peers, donor, call.clone()).await {
-                Some(Some((index, value))) => {
-                    if wait_for_entry(group, index).await? {
-                        return rewrite(Some(value)).await;
-                    }
-                }
-                Some(None) => {}
-                None => donors.retain(|node| *node != donor),
-            }
-        }
-        Ok(ChunkRewrite::Unreadable)
-    }
-
-    fn other_voters(&self, status: &GroupStatus) -> Vec<NodeId> {
-        let voters = status.voters.iter().copied().map(NodeId);
-        voters.filter(|node| *node != self.node_id).collect()
-    }
-
     /// Reason why a replica's damage is not repaired yet.
     pub(super) fn obstacle(&self, status: &GroupStatus, progress: &ScrubProgress) -> &'static str {
-        if self.other_voters(status).is_empty() {
+        if other_members(status, self.node_id).is_empty() {
             "there is no other replica to repair it from"
         } else if progress.record.file_damage.is_none() {
             "no other replica has supplied the damaged data yet"
@@ -243,6 +189,28 @@ impl Scrubber {
             }
         }
     }
+}
+
+/// Rewrites one chunk, from the local cache or from a donor.
+async fn repair_chunk(
+    group: &Arc<RaftGroup>,
+    key: &[u8],
+    donors: Option<&mut ChunkDonors>,
+) -> Result<ChunkRewrite, KvError> {
+    let rewrite = |intact: Option<Vec<u8>>| {
+        let (key, body_keys) = (key.to_vec(), group.body_key_decoder());
+        with_state(group, move |state| {
+            state.rewrite_chunk(&key, intact, body_keys)
+        })
+    };
+    let rewritten = rewrite(None).await?;
+    if rewritten == ChunkRewrite::Unreadable
+        && let Some(donors) = donors
+        && let Some(value) = donors.fetch(key).await
+    {
+        return rewrite(Some(value)).await;
+    }
+    Ok(rewritten)
 }
 
 /// True once the replica has applied the entry; false after a timeout.

@@ -19,7 +19,7 @@ use super::{
     test_cluster::{Cluster, ONE, TIMEOUT},
 };
 use crate::{
-    CatchUpStatus, NodeOptions,
+    CatchUpStatus, NodeOptions, RaftRole,
     state::{GroupStateStore, StagingBase},
 };
 
@@ -214,7 +214,7 @@ async fn replica_with_a_damaged_index_gets_everything() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs --system"]
-async fn leader_with_a_damaged_body_keeps_the_quorum_and_sends_it_once_repaired() {
+async fn leader_with_a_damaged_body_keeps_the_quorum_and_passes_over_it() {
     let mut absence = Absence::new(short_log, 0..1, 1..25).await;
     let leader = absence.cluster.nodes[&absence.leader].inner.group(ONE);
     let leader = leader.unwrap();
@@ -228,13 +228,16 @@ async fn leader_with_a_damaged_body_keeps_the_quorum_and_sends_it_once_repaired(
         }
     }
     absence.cluster.start(absence.absent).await;
-    let is_damage = |error: String| error.contains("the leader cannot read its state");
-    let has_failed = |status: CatchUpStatus| status.last_error.is_some_and(is_damage);
-    wait_until("a failure", || absence.status().is_some_and(has_failed)).await;
+    // The transfer ends although no scrub runs.
+    absence.wait_for_keys(13..25).await;
     assert!(leader.is_running());
     absence.cluster.put(ONE, 25, &content(25)).await;
     let scrubbers = Scrubbers::start(absence.cluster.nodes.values());
     wait_until("the repair", || !leader.state.damage.needs_repair()).await;
+    wait_until("the body", || {
+        scrubbers.report(absence.absent).damage.is_none()
+    })
+    .await;
     absence.wait_for_keys(0..26).await;
     scrubbers.stop().await;
 }
@@ -356,4 +359,56 @@ async fn staging_store_is_deleted_once_the_replica_follows_the_log() {
     wait_until("its deletion", || !folder.exists()).await;
     let kept = value(&*cluster.group(follower, ONE), 1);
     assert_eq!(kept.as_deref(), Some(&b"before"[..]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
+async fn replica_reports_changes_only_after_its_catch_up() {
+    let mut absence = Absence::new(short_log, 0..1, 1..25).await;
+    let breaks = Arc::clone(&absence.cluster.snapshots);
+    breaks.after_bytes.store(1, Ordering::Relaxed);
+    absence.cluster.start(absence.absent).await;
+    let replica = absence.cluster.group(absence.absent, ONE);
+    wait_until("the lag", || !replica.capabilities().reports_changes()).await;
+    assert!(replica.capabilities().can_serve());
+    breaks.after_bytes.store(u64::MAX, Ordering::Relaxed);
+    wait_until("its end", || replica.capabilities().reports_changes()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
+async fn log_only_replica_that_cannot_be_rebuilt_stops_at_the_log_limit() {
+    let mut cluster = Cluster::with_three_replicas(short_log).await;
+    let id = cluster.other_than(cluster.leader(ONE).await);
+    cluster.put(ONE, 0, &content(0)).await;
+    cluster.wait_for_value(ONE, 0, &content(0)).await;
+    let replica = cluster.nodes[&id].inner.group(ONE).unwrap();
+    let flushed = replica.state().flush().unwrap().index();
+    wait_until("the purge", || {
+        replica.purge_log();
+        replica.log().purged_index() >= flushed
+    })
+    .await;
+    drop(replica);
+    cluster.stop(id).await;
+    fs::remove_file(cluster.path(id).join("groups/1/current")).unwrap();
+    cluster.snapshots.after_bytes.store(1, Ordering::Relaxed);
+    cluster.start(id).await;
+    let status = || cluster.group(id, ONE).status();
+    for key in 1..16 {
+        cluster.put(ONE, key, &content(key)).await;
+        let index = cluster.commit_position(ONE).await.index;
+        wait_until("the entry", || status().last_index >= index).await;
+    }
+    let scrubbers = Scrubbers::start(cluster.nodes.values());
+    wait_until("the stop", || match status().role {
+        RaftRole::Stopped { cause } => cause.contains("store.log_max"),
+        _ => false,
+    })
+    .await;
+    cluster.put(ONE, 99, b"after").await;
+    let (node, position) = (&cluster.nodes[&id], cluster.commit_position(ONE).await);
+    node.remove_replica(ONE, position).await.unwrap();
+    assert!(!node.has_quarantined_files().unwrap());
+    scrubbers.stop().await;
 }

@@ -177,8 +177,13 @@ async fn second_replica_is_refused_if_a_file_is_missing() {
     let (cluster, lone, blob) = lone_replica().await;
     fs::remove_file(blob).unwrap();
     for _ in 0..2 {
-        let added = cluster.nodes[&lone].add_learner(ONE, cluster.other_than(lone)).await;
-        assert!(matches!(added, Err(GroupError::Refused { .. })), "{added:?}");
+        let added = cluster.nodes[&lone]
+            .add_learner(ONE, cluster.other_than(lone))
+            .await;
+        assert!(
+            matches!(added, Err(GroupError::Refused { .. })),
+            "{added:?}"
+        );
     }
 }
 
@@ -187,7 +192,10 @@ async fn second_replica_names_a_damaged_body_until_a_donor_has_it() {
     let (mut cluster, lone, blob) = lone_replica().await;
     flip(&blob, BODY_BYTES / 2);
     let (other, position) = (cluster.other_than(lone), cluster.commit_position(ONE).await);
-    cluster.nodes[&other].add_replica(ONE, position).await.unwrap();
+    cluster.nodes[&other]
+        .add_replica(ONE, position)
+        .await
+        .unwrap();
     cluster.nodes[&lone].add_learner(ONE, other).await.unwrap();
     cluster.wait_for_value(ONE, 2, &body(2)).await;
     cluster.stop(other).await;
@@ -196,8 +204,11 @@ async fn second_replica_names_a_damaged_body_until_a_donor_has_it() {
     let damage = || scrubbers.report(other).damage;
     assert_eq!(damage().unwrap().chunk_keys, [1_u64.to_be_bytes()]);
     let donor = cluster.nodes[&lone].inner.group(ONE).unwrap();
-    donor.state().rewrite_chunk(&1_u64.to_be_bytes(), Some(body(1)), None).unwrap();
-    super::scrub::until("the repair", || damage().is_none()).await;
+    donor
+        .state()
+        .rewrite_chunk(&1_u64.to_be_bytes(), Some(body(1)), None)
+        .unwrap();
+    until("the repair", || damage().is_none()).await;
     assert_eq!(read(&*cluster.group(other, ONE), 1).unwrap(), body(1));
     scrubbers.stop().await;
 }

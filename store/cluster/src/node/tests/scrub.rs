@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
 
@@ -72,7 +72,7 @@ impl Scrubbers {
         Arc::clone(&self.by_node.lock()[&node])
     }
 
-    fn report(&self, node: NodeId) -> ReplicaScrubReport {
+    pub(super) fn report(&self, node: NodeId) -> ReplicaScrubReport {
         let mut replicas = self.of(node).report().replicas.into_iter();
         replicas.find(|replica| replica.shard == ONE).unwrap()
     }
@@ -449,4 +449,84 @@ async fn single_node_reports_damage_across_restarts_until_it_is_overwritten() {
     assert_eq!(value(&*node.group(ONE).unwrap(), 6).unwrap(), b"new");
     scrubbers.stop().await;
     node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
+async fn rebuild_keeps_a_body_that_only_the_old_tables_have() {
+    let (cluster, ids) = filled_cluster().await;
+    let rebuilt = cluster.other_than(cluster.leader(ONE).await);
+    for id in ids.into_iter().filter(|id| *id != rebuilt) {
+        damage_body(&cluster.nodes[&id], 5);
+    }
+    // No scrub runs, so the transfer alone must save the body.
+    let node = &cluster.nodes[&rebuilt];
+    let cause = Some("a block".to_owned());
+    node.inner
+        .group(ONE)
+        .unwrap()
+        .state()
+        .damage
+        .set_table_damage(cause);
+    until_rebuilt(node).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn learner_supplies_a_body_to_the_only_voter() {
+    let cluster = Cluster::new(1, |_| {}).await;
+    let voter = cluster.leader(ONE).await;
+    let (node, learner) = (&cluster.nodes[&voter], cluster.other_than(voter));
+    let position = cluster.commit_position(ONE).await;
+    cluster.nodes[&learner]
+        .add_replica(ONE, position)
+        .await
+        .unwrap();
+    node.add_learner(ONE, learner).await.unwrap();
+    cluster.put(ONE, 1, &body(1)).await;
+    cluster.wait_for_value(ONE, 1, &body(1)).await;
+    flush(node);
+    damage_body(node, 1);
+    let group = cluster.group(voter, ONE);
+    let read = group.read(|state| state.get(KeySpace::Body, &1_u64.to_be_bytes()));
+    assert!(
+        matches!(read, Err(GroupError::AwaitsRepair { .. })),
+        "{read:?}"
+    );
+    let scrubbers = Scrubbers::start(cluster.nodes.values());
+    until("the repair", || {
+        scrubbers.of(voter).report().repaired_chunks == 1
+    })
+    .await;
+    assert_eq!(value(&*group, 1), Some(body(1)));
+    scrubbers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tables_that_do_not_open_supply_bodies_before_and_after_their_quarantine() {
+    let (mut cluster, _) = filled_cluster().await;
+    let leader = cluster.leader(ONE).await;
+    let donor = cluster.other_than(leader);
+    let tables = files(&cluster.nodes[&donor], "sst");
+    let folder = tables[0].parent().unwrap();
+    cluster.stop(donor).await;
+    for file in fs::read_dir(folder).unwrap() {
+        let path = file.unwrap().path();
+        if path.extension().is_some_and(|end| end == "sst") {
+            // A table ends with the magic number of its footer.
+            flip(&path, |bytes| {
+                let is_of_bodies = bytes.windows(4).any(|run| run == b"body");
+                bytes.len().checked_sub(1).filter(|_| !is_of_bodies)
+            });
+        }
+    }
+    cluster.snapshots.after_bytes.store(1, Ordering::Relaxed);
+    cluster.start(donor).await;
+    // The third replica does not respond.
+    let scrubbers = Scrubbers::start([&cluster.nodes[&leader], &cluster.nodes[&donor]]);
+    let mut donors = cluster.nodes[&leader].chunk_donors(ONE).unwrap();
+    assert_eq!(donors.fetch(&1_u64.to_be_bytes()).await, Some(body(1)));
+    cluster.nodes[&donor].quarantine_replica(ONE).await.unwrap();
+    assert_eq!(donors.fetch(&2_u64.to_be_bytes()).await, Some(body(2)));
+    assert_eq!(donors.fetch(&99_u64.to_be_bytes()).await, None);
+    scrubbers.stop().await;
 }

@@ -79,6 +79,7 @@ impl ActiveMove<'_> {
             .buffer_unordered(UNDER_WAY)
             .try_collect::<()>()
             .await?;
+        self.bodies.report_losses(self.account_move.to).await;
         Ok(bytes)
     }
 
@@ -214,8 +215,7 @@ impl ActiveMove<'_> {
                 continue;
             }
             let hashes = wanted[at..].iter().map(|message| message.hash).collect();
-            let query = shard_query::bodies(hashes);
-            let bodies = self.mover.shards.read_shard(self.account_move.from, query);
+            let bodies = self.bodies.small_bodies(hashes, wanted[at].body_size);
             // The message may have been deleted since. A later round copies the deletion; this
             // batch is retried.
             let bodies = bodies.await?.ok_or_else(body_removed)?;
@@ -238,10 +238,11 @@ impl ActiveMove<'_> {
         let upload = new_upload_id()?;
         let count = size.div_ceil(BodyChunk::RAW_LEN as u32);
         let send = async |index: u32| -> Result<[u8; 32], MoveInterruption> {
-            let query = shard_query::chunks(hash, index, 1);
-            let chunks = self.mover.shards.read_shard(self.account_move.from, query);
-            let mut chunks = chunks.await?.ok_or_else(body_removed)?;
-            let chunk = chunks.pop().ok_or_else(body_removed)?;
+            let chunk = self
+                .bodies
+                .chunk(hash, index)
+                .await?
+                .ok_or_else(body_removed)?;
             self.upload_chunk(upload, index, chunk).await
         };
         let digests = stream::iter(0..count).map(send).buffered(UNDER_WAY);

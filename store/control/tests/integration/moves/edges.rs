@@ -26,7 +26,7 @@ use crate::moves::{
     rig::{Cluster, PATIENCE},
 };
 
-async fn append(client: &StoreClient, account: AccountId, text: &str) -> Uid {
+pub(super) async fn append(client: &StoreClient, account: AccountId, text: &str) -> Uid {
     let mut sequence = client.open_operation_sequence().await.unwrap();
     let messages = vec![(message(text), Flags::default(), Timestamp(0))];
     let append = AppendRequest {
@@ -45,7 +45,7 @@ async fn uids(client: &StoreClient, account: AccountId) -> String {
     uids.to_string()
 }
 
-fn mover(client: &StoreClient) -> AccountMover {
+pub(super) fn mover(client: &StoreClient) -> AccountMover {
     AccountMover {
         directory: Arc::new(client.clone()),
         shards: Arc::new(client.clone()),
@@ -54,7 +54,7 @@ fn mover(client: &StoreClient) -> AccountMover {
     }
 }
 
-async fn due(mover: &AccountMover) -> Vec<AccountMove> {
+pub(super) async fn due(mover: &AccountMover) -> Vec<AccountMove> {
     mover
         .due_moves(&BTreeSet::new(), &BTreeSet::new(), 9)
         .await

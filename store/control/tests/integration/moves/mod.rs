@@ -5,6 +5,7 @@
 mod accounts;
 #[path = "../../../../cluster/src/node/tests/closing.rs"]
 mod closing;
+mod damage;
 mod edges;
 mod instructions;
 mod kills;

@@ -127,6 +127,17 @@ impl Cluster {
         self.members[&id].client.clone()
     }
 
+    /// Directory of a node's replica.
+    pub fn group_path(&self, id: NodeId, shard: ShardId) -> std::path::PathBuf {
+        self.dirs[&id].path().join(format!("groups/{}", shard.0))
+    }
+
+    /// Stops a node, which flushes its tables.
+    pub async fn stop(&mut self, id: NodeId) {
+        self.members[&id].node.shutdown().await;
+        self.crash(id);
+    }
+
     /// Client without replicas of its own, which survives all nodes.
     pub fn outside(&self) -> StoreClient {
         self.outside_with(NodeId(99), StoreClientOptions::default())

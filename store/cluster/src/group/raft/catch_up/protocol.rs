@@ -18,7 +18,7 @@
 
 use std::ops::ControlFlow;
 
-use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection};
+use mailrook_kv::{KeySpace, KvError, LOST_BODY, ReadView, ScanDirection};
 use mailrook_types::{ReplyDecoder, calls};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -33,10 +33,13 @@ use crate::{
 pub(crate) const PROBE: &[u8] = b"catch-up";
 
 /// Version of the protocol.
-pub(crate) const VERSION: u8 = 2;
+pub(crate) const VERSION: u8 = 3;
 
 /// First version with [`LeaderMessage::Urgent`].
 pub(super) const URGENT_VERSION: u8 = 2;
+
+/// First version whose replicas accept [`LOST_BODY`] as the value of a body.
+pub(super) const LOST_BODY_VERSION: u8 = 3;
 
 /// Error text returned for the [`PROBE`] by releases that only support full-file snapshot
 /// transfers.
@@ -170,6 +173,13 @@ pub(super) enum BodyAnswer {
     Same,
     Absent,
     Value(ByteBuf),
+}
+
+impl BodyAnswer {
+    /// True if the leader cannot read the body.
+    pub(super) fn is_lost(&self) -> bool {
+        matches!(self, BodyAnswer::Value(value) if value.as_slice() == LOST_BODY)
+    }
 }
 
 /// Short hash that identifies a record within a range.

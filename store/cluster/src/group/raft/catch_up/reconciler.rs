@@ -4,11 +4,11 @@
 //! unchanged or after patching. Bodies are not scanned if the state machine can derive their keys
 //! from the index. When a record changes, its bodies are compared individually and written in the
 //! same batch as the record. So no matter where an attempt stops, every record in the staging store
-//! has its bodies, and no body is orphaned.
+//! has its bodies, and no body is orphaned. A body that neither side can read is recorded as lost.
 
 use std::{collections::VecDeque, io, mem, ops::ControlFlow, sync::Arc};
 
-use mailrook_kv::{BodyKeyDecoder, KeySpace, KvError, KvWriteBatch};
+use mailrook_kv::{BodyKeyDecoder, KeySpace, KvError, KvWriteBatch, LOST_BODY};
 use mailrook_types::Call;
 use serde_bytes::ByteBuf;
 use tokio::time::Instant;
@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     simulation::run_blocking,
-    state::{StateStore, read_uncached},
+    state::{GroupStateStore, StateStore, read_body, read_uncached},
 };
 
 /// Records per range. A matching range costs about 50 bytes, and a differing range 8 more bytes per
@@ -44,6 +44,8 @@ const BODY_KEYS: usize = 256;
 /// A single attempt to reconcile the staging store with the leader's checkpoint.
 pub(super) struct Reconciler<'a> {
     pub(super) staging: Arc<dyn StateStore>,
+    /// State that the staging store will replace. It may have bodies that the leader has lost.
+    pub(super) replica: Option<Arc<GroupStateStore>>,
     pub(super) hasher: RecordHasher,
     pub(super) body_keys: Option<BodyKeyDecoder>,
     pub(super) channel: &'a mut CatchUpChannel,
@@ -176,7 +178,7 @@ impl Reconciler<'_> {
         let steps = self.with_staging(move |staging| plan_steps(staging, body_keys, changes));
         let mut steps = steps.await?;
         // Bodies held back until the record's remaining bodies arrive.
-        let mut waiting = Vec::new();
+        let (mut waiting, mut lost) = (Vec::new(), Vec::new());
         let mut wanted = Vec::new();
         while !steps.is_empty() {
             if wanted.is_empty() {
@@ -189,7 +191,9 @@ impl Reconciler<'_> {
                     Step::Body { key, is_kept } => match answers.next() {
                         Some(BodyAnswer::Same) => {}
                         // The leader has lost it, and the local copy may be the last one.
-                        Some(BodyAnswer::Absent) if is_kept => {}
+                        Some(BodyAnswer::Absent) if is_kept => lost.push(key),
+                        // If this record no longer references it, another one does.
+                        Some(answer) if answer.is_lost() => lost.extend(is_kept.then_some(key)),
                         Some(BodyAnswer::Absent) => waiting.push((key, None)),
                         Some(BodyAnswer::Value(body)) => waiting.push((key, Some(body.into_vec()))),
                         None => {
@@ -198,6 +202,10 @@ impl Reconciler<'_> {
                         }
                     },
                     Step::Record(change) => {
+                        for key in mem::take(&mut lost) {
+                            let is_part = key == change.0;
+                            waiting.extend(self.salvage(key, is_part).await?);
+                        }
                         for body in waiting.drain(..) {
                             write(&mut batch, KeySpace::Body, body);
                         }
@@ -210,6 +218,28 @@ impl Reconciler<'_> {
                 .await?;
         }
         Ok(())
+    }
+
+    /// Returns the write for a body that the leader cannot supply: this replica's copy, or else a
+    /// placeholder. A part needs none, because the record with its key reveals its absence.
+    async fn salvage(&self, key: Vec<u8>, is_part: bool) -> io::Result<Option<Change>> {
+        let replica = self.replica.clone();
+        let salvaged = self.with_staging(move |staging| {
+            let is_absent = match read_body(staging, &key, None) {
+                Ok(Some(_)) => return Ok(None),
+                Ok(None) => true,
+                Err(KvError::Damaged(_)) => false,
+                Err(error) => return Err(error),
+            };
+            if let Some(replica) = replica {
+                if let Some(body) = replica.intact_body(&key) {
+                    return Ok(Some((key, Some(body))));
+                }
+                replica.list_lost_body(&key);
+            }
+            Ok((is_absent && !is_part).then(|| (key, Some(LOST_BODY.to_vec()))))
+        });
+        salvaged.await
     }
 
     /// Returns the next body keys to request, with the hashes of local bodies that may be reusable.
@@ -225,7 +255,7 @@ impl Reconciler<'_> {
         let hashed = self.with_staging(move |staging| {
             let (mut wanted, mut read_bytes) = (Vec::new(), 0);
             for (key, is_kept) in keys {
-                let own = match is_kept.then(|| staging.get(KeySpace::Body, &key)) {
+                let own = match is_kept.then(|| read_body(staging, &key, None)) {
                     // A damaged body is replaced like a missing one.
                     None | Some(Err(KvError::Damaged(_))) => None,
                     Some(own) => own?,

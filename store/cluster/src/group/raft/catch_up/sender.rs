@@ -96,7 +96,7 @@ pub(in crate::group::raft) async fn send_differences(
 
 /// Creates and opens a checkpoint, without reading any of its data.
 fn prepare(
-    state: &GroupStateStore,
+    state: &Arc<GroupStateStore>,
     vote: Vote,
     number: u64,
 ) -> io::Result<(TemporaryCheckpoint, Source, Offer)> {
@@ -116,5 +116,14 @@ fn prepare(
         size: state_size(&*store, &checkpoint.folder)?,
         hasher,
     };
-    Ok((checkpoint, Source { store, hasher }, offer))
+    let live = Some(Arc::clone(state));
+    Ok((
+        checkpoint,
+        Source {
+            store,
+            hasher,
+            live,
+        },
+        offer,
+    ))
 }

@@ -2,15 +2,15 @@
 
 use std::{collections::BTreeMap, io, ops::ControlFlow, sync::Arc, time::Duration};
 
-use mailrook_kv::{KeySpace, KvError, ReadView};
+use mailrook_kv::{KeySpace, KvError, LOST_BODY, ReadView};
 use serde_bytes::ByteBuf;
 use tokio::time::Instant;
 
 use super::{
     channel::CatchUpChannel,
     protocol::{
-        BodyAnswer, LeaderMessage, Patch, RangeDigest, RangeListing, RecordHash, RecordHasher,
-        RecordId, ReplicaMessage, URGENT_VERSION, WireSpace,
+        BodyAnswer, LOST_BODY_VERSION, LeaderMessage, Patch, RangeDigest, RangeListing, RecordHash,
+        RecordHasher, RecordId, ReplicaMessage, URGENT_VERSION, WireSpace,
     },
     traffic::CatchUpTraffic,
     urgency::Urgency,
@@ -18,7 +18,7 @@ use super::{
 use crate::{
     group::raft::{snapshot_sender::SnapshotRefused, wire::WireVote},
     simulation::run_blocking,
-    state::{Damage, StateStore, read_uncached},
+    state::{Damage, DamagedChunk, GroupStateStore, StateStore, read_body, read_uncached},
 };
 
 /// Soft limit on the record bytes in one response.
@@ -35,6 +35,11 @@ const RESPONSE_BYTES_MIN: usize = 128 << 10;
 /// out is lost, so responses must be small on a narrow link.
 const ROUND_TRIP_TARGET: Duration = Duration::from_secs(3);
 
+/// Pauses per transfer in which the scrub can fetch damaged bodies from a donor. Afterwards they are
+/// passed over, and the scrubs of both replicas keep trying.
+const REPAIR_PAUSES: u32 = 10;
+const REPAIR_PAUSE: Duration = Duration::from_millis(500);
+
 /// Returns the limit on the next response, given the size and round trip of the last one.
 fn next_response_limit(limit: usize, len: usize, round_trip: Duration) -> usize {
     let next = match round_trip > ROUND_TRIP_TARGET {
@@ -49,6 +54,8 @@ fn next_response_limit(limit: usize, len: usize, round_trip: Duration) -> usize 
 pub(super) struct Source {
     pub(super) store: Arc<dyn StateStore>,
     pub(super) hasher: RecordHasher,
+    /// Live state behind the checkpoint, which receives damage reports and repairs.
+    pub(super) live: Option<Arc<GroupStateStore>>,
 }
 
 /// A response and the number of bytes read to build it. An error wraps a [`Damage`] or a
@@ -58,6 +65,10 @@ type Answer = io::Result<(LeaderMessage, usize)>;
 /// Builds the error for a failed lookup of `key`, or for a failed scan if `key` is `None`.
 fn read_error(space: KeySpace, key: Option<&[u8]>, error: KvError) -> io::Error {
     Damage::of_read(space, key, &error).map_or_else(|| io::Error::other(error), io::Error::other)
+}
+
+fn has_lost_body(answer: &Answer) -> bool {
+    matches!(answer, Ok((LeaderMessage::Bodies(bodies), _)) if bodies.iter().any(BodyAnswer::is_lost))
 }
 
 impl Source {
@@ -70,6 +81,7 @@ impl Source {
         urgency: Urgency<'_>,
     ) -> io::Result<WireVote> {
         let (mut sent_bytes, mut len, mut limit) = (0, 0, RESPONSE_BYTES_MIN);
+        let mut pauses = 0..REPAIR_PAUSES;
         loop {
             let source = self.clone();
             let waiting_since = Instant::now();
@@ -85,9 +97,17 @@ impl Source {
                     run_blocking(move || source.patches(space, &ranges, limit.min(PATCH_BYTES)))
                         .await
                 }
-                ReplicaMessage::Bodies(keys) => {
-                    run_blocking(move || source.bodies(&keys, limit)).await
-                }
+                ReplicaMessage::Bodies(keys) => loop {
+                    let (source, keys) = (source.clone(), keys.clone());
+                    let answer =
+                        run_blocking(move || source.bodies(&keys, limit, replica_version)).await;
+                    if !answer.as_ref().is_ok_and(has_lost_body) || pauses.next().is_none() {
+                        break answer;
+                    }
+                    urgency
+                        .unless_urgent(tokio::time::sleep(REPAIR_PAUSE))
+                        .await;
+                },
                 ReplicaMessage::Installed(vote) => return Ok(vote),
                 ReplicaMessage::Failed(cause) if sent_bytes >= BODY_BYTES => {
                     // The replica made progress, so the next attempt needs no backoff.
@@ -193,12 +213,23 @@ impl Source {
         Ok((patch, read_bytes))
     }
 
-    fn bodies(&self, keys: &[(ByteBuf, Option<RecordHash>)], limit: usize) -> Answer {
+    fn bodies(
+        &self,
+        keys: &[(ByteBuf, Option<RecordHash>)],
+        limit: usize,
+        replica_version: u8,
+    ) -> Answer {
         let (mut answers, mut read_bytes) = (Vec::new(), 0);
         for (key, theirs) in keys {
             // Read through the block cache, because adjacent keys share blocks. Blobs are not
             // cached.
-            let value = self.store.get(KeySpace::Body, key);
+            let value = match read_body(&*self.store, key, None) {
+                Err(KvError::Damaged(cause)) if replica_version >= LOST_BODY_VERSION => Ok(Some(
+                    self.repaired_body(key, cause)
+                        .unwrap_or_else(|| LOST_BODY.to_vec()),
+                )),
+                value => value,
+            };
             let value =
                 value.map_err(|error| read_error(KeySpace::Body, Some(key.as_slice()), error))?;
             read_bytes += value.as_ref().map_or(0, Vec::len);
@@ -214,6 +245,18 @@ impl Source {
             }
         }
         Ok((LeaderMessage::Bodies(answers), read_bytes))
+    }
+
+    /// Reads a damaged body from the live state, or else requests its repair. The content under a
+    /// key never changes.
+    fn repaired_body(&self, key: &[u8], cause: String) -> Option<Vec<u8>> {
+        let live = self.live.as_ref()?;
+        let body = live.intact_body(key);
+        if body.is_none() {
+            let key = key.to_vec();
+            live.report_damage(Damage::Chunk(DamagedChunk { key, cause }));
+        }
+        body
     }
 }
 

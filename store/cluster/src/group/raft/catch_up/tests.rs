@@ -1,5 +1,6 @@
 //! Tests of the reconciliation between two stores in memory.
 
+mod damage;
 mod encodings;
 
 use std::{
@@ -32,6 +33,9 @@ use super::{
 };
 use crate::{SnapshotVisitor, StateStore};
 
+/// Value whose lookup fails like a checksum mismatch.
+const CORRUPT: &[u8] = b"corrupt";
+
 /// Store that counts the bodies that are read.
 struct CountingStore {
     store: MemoryStore,
@@ -41,6 +45,9 @@ struct CountingStore {
 impl ReadView for CountingStore {
     fn get(&self, space: KeySpace, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
         let value = self.store.snapshot().get(space, key)?;
+        if value.as_deref() == Some(CORRUPT) {
+            return Err(KvError::Damaged("CRC mismatch".to_owned()));
+        }
         let is_body = space == KeySpace::Body && value.is_some();
         (self.bodies_read).fetch_add(usize::from(is_body), Ordering::Relaxed);
         Ok(value)
@@ -157,6 +164,7 @@ async fn attempt(
     let (traffic, progress) = (CatchUpTraffic::new(u64::MAX), CatchUpProgress::default());
     let source = Source {
         store: Arc::<CountingStore>::clone(leader),
+        live: None,
         hasher,
     };
     let made = AtomicUsize::new(0);
@@ -166,6 +174,7 @@ async fn attempt(
     };
     let mut reconciler = Reconciler {
         staging: Arc::<CountingStore>::clone(replica),
+        replica: None,
         hasher,
         body_keys,
         channel: &mut at_replica,
