@@ -14,12 +14,17 @@ use crate::{
 
 const PREFIX: &str = "omitted.";
 
-/// Stands for the contents of a damaged list.
+/// Stands for the contents of a damaged list, and for the rest of a truncated one.
 const UNKNOWN: OmittedValue = OmittedValue(0);
 
 /// Fingerprint of a large value that a snapshot omits. It reveals nothing about the value's key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct OmittedValue(u64);
+
+impl OmittedValue {
+    /// Stands for any number of further values. Pruning then keeps the earlier snapshots.
+    pub const MORE: OmittedValue = UNKNOWN;
+}
 
 #[derive(Serialize, Deserialize)]
 struct OmissionList(BTreeSet<OmittedValue>);

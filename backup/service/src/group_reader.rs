@@ -1,6 +1,7 @@
 //! Reads one group's state, and writes it into the repository.
 //!
-//! A damaged body is omitted and reported. A damaged record fails the read.
+//! A damaged body is fetched from a donor, or else omitted and reported. A damaged record fails the
+//! read.
 
 use std::ops::ControlFlow;
 
@@ -11,11 +12,12 @@ use mailrook_mailbox::{
     BODY_RECORDS, chunk_keys, chunk_part_keys, message_body_key, visit_chunk_keys,
 };
 use mailrook_types::ShardId;
+use tokio::runtime::Handle;
 
 use super::{
     body_filter::BodyFilter,
     error::TaskError,
-    omissions::Omissions,
+    omissions::{OMITTED_MAX, Omissions},
     pacer::Pacer,
     progress::{Cancelled, ReadProgress},
 };
@@ -27,9 +29,6 @@ const KEYS_END: [u8; 1] = [0xff];
 /// between stay contiguous in the packs.
 const TEXTS_AT_A_TIME: usize = 20_000;
 
-/// Maximum number of omitted chunks and parts per group. Their list takes 1 MB of a response.
-const OMITTED_MAX: usize = 50_000;
-
 /// A group's part of a snapshot.
 pub struct StoredGroup {
     pub manifest: GroupManifest,
@@ -38,6 +37,9 @@ pub struct StoredGroup {
 
 /// Callback that counts the bytes read. It may sleep, and fails if the read was cancelled.
 type ByteCounter<'a> = &'a dyn Fn(usize) -> Result<(), Cancelled>;
+
+/// Callback that fetches the value of a damaged key from another replica.
+type Donor<'a> = &'a mut dyn FnMut(&[u8]) -> Option<Vec<u8>>;
 
 /// Backs up this node's replica of a group, blocking until it is read. `begins` receives the log
 /// index after which this backup needs the log.
@@ -51,6 +53,7 @@ pub fn back_up_group(
     shard: ShardId,
     progress: &ReadProgress,
     begins: &dyn Fn(u64),
+    runtime: &Handle,
 ) -> Result<StoredGroup, TaskError> {
     let pace = pacer.for_reader(node);
     let count = |bytes: usize| {
@@ -62,7 +65,10 @@ pub fn back_up_group(
         begins(position.index);
         let group = writer.begin_group(shard.0, group_position(position));
         let write = |mut group: GroupWriter| -> Result<StoredGroup, TaskError> {
-            let omitted = write_group(state, &mut group, shard, &count)?;
+            let mut donors = node.chunk_donors(shard);
+            let mut fetch =
+                |key: &[u8]| -> Option<Vec<u8>> { runtime.block_on(donors.as_mut()?.fetch(key)) };
+            let omitted = write_group(state, &mut group, shard, &count, &mut fetch)?;
             Ok(StoredGroup {
                 manifest: group.finish()?,
                 omissions: Omissions::find(state, writer, shard, &omitted)?,
@@ -95,6 +101,7 @@ fn write_group(
     group: &mut GroupWriter,
     shard: ShardId,
     count: ByteCounter<'_>,
+    donor: Donor<'_>,
 ) -> Result<Vec<Vec<u8>>, TaskError> {
     if shard == ShardId::META {
         // Without the directory no mail can be matched to an address.
@@ -139,7 +146,7 @@ fn write_group(
     if shard == ShardId::META {
         return Ok(Vec::new());
     }
-    write_chunks(state, group, count)
+    write_chunks(state, group, count, donor)
 }
 
 /// Writes new messages in record order, so that each account's mail is contiguous and can be
@@ -178,28 +185,28 @@ fn write_texts(
     Ok(())
 }
 
-/// Writes body chunks, and returns the keys of the damaged ones. Chunks already in the repository
-/// are not read.
+/// Writes body chunks, and returns the keys of the omitted ones, up to one more than
+/// [`OMITTED_MAX`]. Chunks already in the repository are not read.
 fn write_chunks(
     state: &dyn ReadView,
     group: &mut GroupWriter,
     count: ByteCounter<'_>,
+    donor: Donor<'_>,
 ) -> Result<Vec<Vec<u8>>, TaskError> {
     let (mut result, mut omitted) = (Ok(()), Vec::new());
     let mut write = |key: &[u8]| -> Result<(), TaskError> {
         let mut bytes = 0;
         let stored = group.large_value(key, &mut || {
-            let missing = || KvError::Damaged("a body chunk is missing".to_owned());
-            let chunk = state.get(KeySpace::Body, key)?.ok_or_else(missing)?;
+            let chunk = match state.get(KeySpace::Body, key) {
+                Ok(None) | Err(KvError::Damaged(_)) => donor(key),
+                chunk => chunk?,
+            };
+            let chunk =
+                chunk.ok_or_else(|| KvError::Damaged("no replica has a chunk".to_owned()))?;
             bytes = chunk.len();
             Ok(chunk)
         });
-        match stored {
-            Err(BackupError::Store(KvError::Damaged(_))) if omitted.len() < OMITTED_MAX => {
-                omitted.push(key.to_vec());
-            }
-            stored => stored?,
-        }
+        omit_if_damaged(stored, key, &mut omitted)?;
         count(bytes)?;
         Ok(())
     };
@@ -210,9 +217,39 @@ fn write_chunks(
     result.map(|()| omitted)
 }
 
+fn omit_if_damaged(
+    stored: Result<(), BackupError>,
+    key: &[u8],
+    omitted: &mut Vec<Vec<u8>>,
+) -> Result<(), BackupError> {
+    if !matches!(stored, Err(BackupError::Store(KvError::Damaged(_)))) {
+        return stored;
+    }
+    if omitted.len() <= OMITTED_MAX {
+        omitted.push(key.to_vec());
+    }
+    Ok(())
+}
+
 fn continue_if(goes_on: bool) -> ControlFlow<()> {
     match goes_on {
         true => ControlFlow::Continue(()),
         false => ControlFlow::Break(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_number_of_damaged_chunks_is_omitted_in_bounded_memory() {
+        let mut omitted = Vec::new();
+        let mut omit = |error| omit_if_damaged(Err(BackupError::Store(error)), &[], &mut omitted);
+        for _ in 0..OMITTED_MAX + 9 {
+            omit(KvError::Damaged(String::new())).unwrap();
+        }
+        omit(KvError::Engine(String::new())).unwrap_err();
+        assert_eq!(omitted.len(), OMITTED_MAX + 1);
     }
 }

@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 /// Maximum number of messages that are named. The text is stored in a setting of 64 KiB.
 const NAMED_MAX: usize = 10;
 
+/// Maximum number of listed chunks and parts per group. Their list takes 1 MB of a response.
+pub const OMITTED_MAX: usize = 50_000;
+
 /// Unreadable chunks and parts of one or several shards.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Omissions {
@@ -34,6 +37,7 @@ impl Omissions {
             values: keys
                 .iter()
                 .map(|key| writer.omitted_value(shard.0, key))
+                .chain((keys.len() > OMITTED_MAX).then_some(OmittedValue::MORE))
                 .collect(),
             messages: owners
                 .map(|owner| (owner.account.0, owner.mailbox, owner.uid))

@@ -17,6 +17,7 @@ use mailrook_supervisor::supervise_blocking;
 use mailrook_types::{ShardId, Timestamp};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
 use tracing::{info, warn};
 
 use super::{
@@ -102,7 +103,7 @@ impl ArchivedLog {
 pub enum GapCause {
     /// The replica has purged the entries, or was initialized from a later snapshot.
     Purged,
-    /// A quorum recovery has started a new timeline.
+    /// A quorum recovery or a rollback has started a new timeline.
     Recovery,
 }
 
@@ -114,6 +115,8 @@ struct GroupTask {
     /// Raft log index at which the group's state is being read.
     position: OnceLock<u64>,
     result: OnceLock<Result<StoredGroup, TaskError>>,
+    /// Runtime for fetching damaged bodies from other nodes.
+    runtime: Handle,
 }
 
 impl GroupTask {
@@ -201,6 +204,7 @@ impl BackupWorker {
             progress: ReadProgress::new(),
             position: OnceLock::new(),
             result: OnceLock::new(),
+            runtime: Handle::current(),
         });
         let (worker, job, reading) = (Arc::clone(self), job.clone(), Arc::clone(&task));
         let run = run.to_owned();
@@ -249,7 +253,15 @@ impl BackupWorker {
             self.record_archived(shard, run, Some(index));
             task.position.get_or_init(|| index);
         };
-        let read = back_up_group(&self.node, writer, pacer, shard, &task.progress, &begins);
+        let read = back_up_group(
+            &self.node,
+            writer,
+            pacer,
+            shard,
+            &task.progress,
+            &begins,
+            &task.runtime,
+        );
         if read.is_err() {
             self.record_archived(shard, run, None);
         }
@@ -324,7 +336,7 @@ impl BackupWorker {
                         let last_index = last.index;
                         let entries: Vec<ArchivedEntry> =
                             entries.into_iter().map(archived_entry).collect();
-                        writer.archive(shard.0, &entries)?;
+                        writer.archive_on(shard.0, timeline, &entries)?;
                         archived.index = last_index;
                         // Under load there are always more entries; leave them to the next round.
                         if last_index >= until {
