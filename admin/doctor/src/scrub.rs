@@ -17,11 +17,15 @@ const OVERDUE_SECONDS_MIN: u64 = 86_400;
 /// Reports unrepaired damage, and a scrub pass that is overdue by a full interval.
 pub(super) fn judge(notes: &mut FindingsBuilder, scrub: &ScrubStatus) {
     for damage in &scrub.damage {
-        notes.add(
-            Severity::Warning,
-            describe(damage),
-            "Check the disk (dmesg, smartctl), and see docs/guides/cluster/repair.md.",
-        );
+        let advice = match damage.messages.is_empty() {
+            true => "Check the disk (dmesg, smartctl), and see docs/guides/cluster/repair.md.",
+            false => {
+                "Start any node that is down. If the messages stay listed, restore their accounts \
+                 from a backup, or delete the messages: see docs/guides/cluster/repair.md. Check \
+                 the disk (dmesg, smartctl)."
+            }
+        };
+        notes.add(Severity::Warning, describe(damage), advice);
     }
     let overdue_after = (2 * scrub.every_seconds).max(OVERDUE_SECONDS_MIN);
     if scrub.every_seconds > 0 && scrub.unverified_seconds > overdue_after {

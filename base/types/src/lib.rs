@@ -20,6 +20,7 @@ pub mod message_memory;
 mod operation_id;
 mod percent;
 mod queue;
+mod replica;
 mod rights;
 mod role;
 mod stall;
@@ -45,6 +46,7 @@ pub use message::{
 pub use operation_id::{OperationId, StoreClientId};
 pub use percent::{percent_decode, percent_encode};
 pub use queue::{DeliveryJobId, QueuedMessageId};
+pub use replica::{ReplicaCapabilities, ReplicaData};
 pub use rights::{Rights, RightsUpdate, UnknownRight};
 pub use role::NodeRole;
 pub use stall::{StalledCall, StalledCallCause};

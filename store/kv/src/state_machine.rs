@@ -14,6 +14,9 @@ pub type BodyKeyDecoder = fn(&[u8], &[u8]) -> Result<Vec<Vec<u8>>, KvError>;
 /// Deterministic state machine: the same commands at the same log times give the same state and the
 /// same replies on every replica, in this version and every later one. It has no clock, no
 /// randomness and no floating-point numbers, and it parses no mail.
+///
+/// A key of [`KeySpace::Body`](crate::KeySpace::Body) must identify its content, because a damaged
+/// value may be repaired from an older copy.
 pub trait StateMachine: Send + Sync + 'static {
     /// Executes one command from the Raft log.
     ///

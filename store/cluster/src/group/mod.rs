@@ -11,7 +11,7 @@ mod watch;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use mailrook_kv::ReadView;
-use mailrook_types::{NodeId, ShardId};
+use mailrook_types::{NodeId, ReplicaCapabilities, ReplicaData, ShardId};
 
 pub use error::GroupError;
 pub use load::{AccountWork, GroupLoad};
@@ -96,6 +96,17 @@ pub trait ConsensusGroup: Send + Sync + 'static {
     /// True if this node's replica is stopped. The reason is in its status.
     fn is_stopped(&self) -> bool {
         matches!(self.status().role, RaftRole::Stopped { .. })
+    }
+
+    /// Returns what this node's replica can do now. The default implementation is for a voter that
+    /// never lags.
+    fn capabilities(&self) -> ReplicaCapabilities {
+        ReplicaCapabilities {
+            is_voter: true,
+            is_running: !self.is_stopped(),
+            is_current: true,
+            data: ReplicaData::Intact,
+        }
     }
 
     /// Drains in-flight proposals, flushes the state and stops the replica. Later calls fail with

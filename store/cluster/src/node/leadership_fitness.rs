@@ -98,7 +98,7 @@ impl NodeInner {
             && !self.is_suspect()
             && !self.is_witness
             && !group.is_settling()
-            && !group.state().damage.needs_repair()
+            && group.capabilities().is_intact()
     }
 
     /// True if this node can be leader, if only as a last resort.

@@ -150,6 +150,7 @@ async fn start_groups(
         fault_injection: options.fault_injection,
         groups: RwLock::new(BTreeMap::new()),
         repair_stages: Mutex::default(),
+        scrub_peers: Mutex::default(),
         maintenance_since: Mutex::default(),
         damaged: Mutex::new(opened.damaged),
         replica_changes: tokio::sync::Mutex::default(),

@@ -33,6 +33,7 @@ mod snapshot_sender;
 mod state_machine;
 mod state_verification;
 mod term_check;
+mod term_jump;
 #[cfg(test)]
 mod tests;
 mod types;

@@ -32,7 +32,7 @@ struct ReplicaStateInner {
     is_caught_up: bool,
     stop_cause: Option<String>,
     stopped_at: Option<tokio::time::Instant>,
-    /// True if the group was recovered from another replica.
+    /// True if the replica must be replaced instead of restarted.
     is_stale: bool,
     /// Time at which this replica became leader.
     leader_since: Option<tokio::time::Instant>,
@@ -132,14 +132,13 @@ impl ReplicaState {
         });
     }
 
-    /// Stops the replica permanently, because the group was recovered from another replica.
+    /// Stops the replica permanently, as when the group was recovered from another replica.
     pub(super) fn stop_stale(&self, cause: &str) {
         self.inner.lock().is_stale = true;
         self.stop(cause);
     }
 
-    /// True if the group's quorum was recovered from another replica, so this replica is stale and
-    /// must not serve requests.
+    /// True if the replica is stopped permanently, and must not serve requests again.
     pub(super) fn is_stale(&self) -> bool {
         self.inner.lock().is_stale
     }

@@ -4,6 +4,7 @@
 //! A single task alternates between repairing known damage and reading one slice (a short batch of
 //! reads) of the replica with the highest priority.
 
+mod donors;
 mod pacer;
 pub(super) mod peer_calls;
 mod progress;
@@ -23,6 +24,7 @@ use std::{
 use mailrook_types::{NodeId, ShardId, Timestamp};
 use parking_lot::Mutex;
 
+pub use donors::ChunkDonors;
 pub use repair::{ScrubPeers, ScrubRequest, ScrubResponse};
 
 use self::{
@@ -30,7 +32,10 @@ use self::{
     progress::{ScrubProgress, ScrubRecord},
     repair::with_state,
 };
-use super::{Node, NodeInner, garbage::give_up_replica};
+use super::{
+    Node, NodeInner,
+    garbage::{give_up_log_only_replica, give_up_replica},
+};
 use crate::{
     CHECKED_ELSEWHERE, ConsensusGroup, StateStore, group::raft::RaftGroup, simulation::run_blocking,
 };
@@ -156,6 +161,7 @@ impl ScrubbedReplica {
 impl Scrubber {
     /// Creates a node's scrubber, which is idle until [`Scrubber::run`] is called.
     pub fn new(node: &Node, options: ScrubOptions, peers: Arc<dyn ScrubPeers>) -> Scrubber {
+        *node.inner.scrub_peers.lock() = Some(Arc::downgrade(&peers));
         Scrubber {
             node: Arc::downgrade(&node.inner),
             node_id: node.node_id(),
@@ -174,6 +180,7 @@ impl Scrubber {
             if let Some(node) = self.node.upgrade() {
                 give_up_replica(node, &*self.peers).await;
             }
+            give_up_log_only_replica(&self.node, &*self.peers).await;
             match self.most_urgent() {
                 Some((group, replica)) => self.read_slice(&group, &replica).await,
                 None => tokio::time::sleep(TICK).await,

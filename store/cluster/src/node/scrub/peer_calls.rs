@@ -7,10 +7,10 @@ use super::{ScrubPeers, ScrubRequest, ScrubResponse};
 calls! {
     ScrubRequest => ScrubResponse;
 
-    /// Reads a chunk and the index at which it was read; `None` if the replica declines.
-    pub(super) fn chunk(shard: ShardId, key: Vec<u8>, index: u64) -> Option<(u64, Vec<u8>)> {
+    /// Reads a chunk at `index` or later; `None` if the replica declines.
+    pub(super) fn chunk(shard: ShardId, key: Vec<u8>, index: u64) -> Option<Vec<u8>> {
         ScrubRequest::Chunk { shard, key, index };
-        ScrubResponse::Chunk { index, value } => Some((index, value)),
+        ScrubResponse::Chunk { value, .. } => Some(value),
         ScrubResponse::Declined => None,
     }
 
