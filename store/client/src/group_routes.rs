@@ -132,6 +132,14 @@ impl GroupRoutes {
         }
     }
 
+    /// Returns the last known leader if it is another node that responds, or else any other node.
+    pub(crate) fn remote_target(&self, shard: ShardId) -> Option<NodeId> {
+        match self.target(shard, self.leader(shard))? {
+            CallTarget::Remote(node) => Some(node),
+            CallTarget::Local(_) => self.next_reachable_node(),
+        }
+    }
+
     /// Last known leader; `None` during an election.
     pub(crate) fn leader(&self, shard: ShardId) -> Option<NodeId> {
         self.leaders.read().get(&shard)?.now

@@ -363,12 +363,12 @@ impl MailQueue for StoreClient {
         self.inner.groups.local_replica(shard).is_some()
     }
 
-    /// Reads from the local replica, if there is one: every front end polls twice a second, and the
+    /// Reads from the local replica, if it is current: every front end polls twice a second, and the
     /// leader would need a read barrier each time.
     fn next_claim_time(&self, shard: ShardId) -> StoreFuture<'_, Option<Timestamp>> {
         async move {
             let call = queue_query::next_claim_time();
-            if let Some(replica) = self.inner.groups.local_replica(shard) {
+            if let Some(replica) = self.inner.groups.current_replica(shard) {
                 self.inner.groups.defer_without(Feature::Queue).await?;
                 // A damaged replica keeps running until its repair: the leader answers instead.
                 if let Ok(next) =

@@ -62,8 +62,12 @@ const SWEEP_AT_MIN: usize = 1024;
 /// Pause between attempts to reach a shard.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// Idle time after which the watcher checks that the local replica is still running.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// Interval between checks that the local replica still reports changes.
+const LOCAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Interval between checks that it reports them again. It is longer, because each change of the
+/// source wakes all watchers of the shard.
+const RETURN_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 impl StoreClient {
     pub(crate) async fn watch_now(&self, account: AccountId) -> Result<AccountWatch, StoreError> {
@@ -83,7 +87,7 @@ impl StoreClient {
             let mut first = self
                 .inner
                 .groups
-                .local_replica(shard)
+                .current_replica(shard)
                 .map(|copy| copy.watch());
             let client = Arc::downgrade(&self.inner);
             tokio::spawn(supervise("shard-changes", move || {
@@ -102,8 +106,8 @@ impl StoreClient {
     }
 }
 
-/// Forwards a shard's changes, from the local replica or from the leader, until the client is
-/// dropped.
+/// Forwards a shard's changes, from the local replica while it is current and otherwise from the
+/// leader, until the client is dropped.
 async fn follow_shard_changes(
     client: Weak<Inner>,
     shard: ShardId,
@@ -114,9 +118,9 @@ async fn follow_shard_changes(
             return;
         };
         let watches = inner.watches.clone();
-        match inner.groups.local_replica(shard) {
+        match inner.groups.current_replica(shard) {
             Some(copy) => {
-                // A run that panicked may have left a remote subscription behind.
+                // A remote subscription that was cancelled or panicked has not ended itself.
                 watches.end_remote(shard);
                 let watch = first.take().unwrap_or_else(|| {
                     let watch = copy.watch();
@@ -125,13 +129,22 @@ async fn follow_shard_changes(
                     watch
                 });
                 drop((copy, inner));
-                follow_local_replica(&client, shard, &watches, watch).await;
+                tokio::select! {
+                    biased;
+                    () = wait_until_current_is(false, &client, shard) => {}
+                    () = follow_local_replica(shard, &watches, watch) => {}
+                }
             }
             None => {
+                first = None;
                 let stream = inner.groups.open_change_stream(shard);
                 drop(inner);
                 if let Some((node, stream)) = stream {
-                    follow_remote_changes(&client, shard, &watches, node, stream).await;
+                    tokio::select! {
+                        biased;
+                        () = wait_until_current_is(true, &client, shard) => {}
+                        () = follow_remote_changes(&client, shard, &watches, node, stream) => {}
+                    }
                 }
             }
         }
@@ -141,27 +154,32 @@ async fn follow_shard_changes(
     }
 }
 
-/// Follows the local replica until it is stopped or removed. Damage does not end the subscription,
-/// so an idle replica is checked periodically.
+/// Follows the local replica until it is removed. Damage and lag do not end the subscription.
 async fn follow_local_replica(
-    client: &Weak<Inner>,
     shard: ShardId,
     watches: &AccountWatches,
     mut watch: mailrook_cluster::GroupWatch,
 ) {
+    while let Some(change) = watch.next().await {
+        match change {
+            GroupChange::Keys(keys) => drop(watches.notify_accounts(shard, &keys)),
+            GroupChange::Everything => watches.notify_shard(shard),
+        }
+    }
+}
+
+/// Waits until this node has a current replica or, if not `wanted`, has none. Also returns once the
+/// client is dropped.
+async fn wait_until_current_is(wanted: bool, client: &Weak<Inner>, shard: ShardId) {
+    let interval = match wanted {
+        true => RETURN_CHECK_INTERVAL,
+        false => LOCAL_CHECK_INTERVAL,
+    };
     loop {
-        match tokio::time::timeout(SILENCE_MAX, watch.next()).await {
-            Ok(Some(GroupChange::Keys(keys))) => drop(watches.notify_accounts(shard, &keys)),
-            Ok(Some(GroupChange::Everything)) => watches.notify_shard(shard),
-            Ok(None) => return,
-            Err(_) => {
-                let has_copy = client
-                    .upgrade()
-                    .is_some_and(|inner| inner.groups.local_replica(shard).is_some());
-                if !has_copy {
-                    return;
-                }
-            }
+        tokio::time::sleep(interval).await;
+        let inner = client.upgrade();
+        if inner.is_none_or(|inner| inner.groups.current_replica(shard).is_some() == wanted) {
+            return;
         }
     }
 }

@@ -3,7 +3,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -15,8 +18,10 @@ use crate::client::rig::{
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_cluster::{
-    CommitPosition, ConsensusGroup, FreeSpaceSource, Node, NodeEnvironment, NodeOptions, RaftRole,
+    CommitPosition, ConsensusGroup, FreeSpaceSource, GroupChange, GroupError, GroupStatus,
+    GroupWatch, Node, NodeEnvironment, NodeOptions, RaftRole,
 };
+use mailrook_kv::ReadView;
 use mailrook_mailbox::{
     AccountOperation, CommandRefusal, MailboxRef, MaildropLockAction, MaildropLockCommand,
     MaildropLockHolder,
@@ -34,10 +39,11 @@ use mailrook_transport::{
     ITEM_BYTES_MAX, NodeChannel, NodeRequestError, NodeRequestHandler, RequestHandlers,
 };
 use mailrook_types::{
-    AccountId, Feature, Flags, MailboxName, NodeId, ShardId, StalledCallCause, Timestamp, Uid,
-    UidSet,
+    AccountId, Feature, Flags, MailboxName, NodeId, ReplicaCapabilities, ShardId, StalledCallCause,
+    Timestamp, Uid, UidSet,
 };
 use parking_lot::Mutex;
+use tokio::sync::broadcast;
 
 /// Maximum wait, enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -678,5 +684,96 @@ async fn jmap_drafts_count_as_uploads_and_incoming_mail_does_not() {
         let checked = client.check_upload(account, 1 << 20).await.unwrap();
         assert_eq!(checked.is_err(), name == "writer");
     }
+    cluster.end().await;
+}
+
+/// Running replica that publishes no changes.
+struct SilentReplica {
+    group: Arc<dyn ConsensusGroup>,
+    changes: broadcast::Sender<GroupChange>,
+    is_current: Arc<AtomicBool>,
+}
+
+impl ConsensusGroup for SilentReplica {
+    fn shard(&self) -> ShardId {
+        self.group.shard()
+    }
+
+    fn propose(&self, command: Bytes) -> BoxFuture<'_, Result<Bytes, GroupError>> {
+        self.group.propose(command)
+    }
+
+    fn read_barrier(&self) -> BoxFuture<'_, Result<(), GroupError>> {
+        self.group.read_barrier()
+    }
+
+    fn visit_state(&self, visit: &mut dyn FnMut(&dyn ReadView, i64)) -> Result<(), GroupError> {
+        self.group.visit_state(visit)
+    }
+
+    fn visit_state_at_index(
+        &self,
+        index: u64,
+        visit: &mut dyn FnMut(&dyn ReadView, u64),
+    ) -> Result<(), GroupError> {
+        self.group.visit_state_at_index(index, visit)
+    }
+
+    fn watch(&self) -> GroupWatch {
+        GroupWatch::new(self.changes.subscribe())
+    }
+
+    fn status(&self) -> GroupStatus {
+        self.group.status()
+    }
+
+    fn capabilities(&self) -> ReplicaCapabilities {
+        ReplicaCapabilities {
+            is_current: self.is_current.load(Ordering::Relaxed),
+            ..self.group.capabilities()
+        }
+    }
+
+    fn shutdown(&self) -> BoxFuture<'_, ()> {
+        self.group.shutdown()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_follows_the_leader_while_the_local_replica_lags() {
+    let cluster = Cluster::new(1, 1).await;
+    let leader = cluster.until_led(ShardId::META).await;
+    let Member { node, client } = &cluster.members[&leader];
+    let account = add_account(client, "user").await;
+    let (changes, is_current) = (broadcast::Sender::new(1), Arc::new(AtomicBool::new(true)));
+    let mut replicas: BTreeMap<ShardId, Arc<dyn ConsensusGroup>> = BTreeMap::new();
+    for shard in [ShardId(1), ShardId(2)] {
+        let replica = SilentReplica {
+            group: node.group(shard).unwrap(),
+            changes: changes.clone(),
+            is_current: Arc::clone(&is_current),
+        };
+        replicas.insert(shard, Arc::new(replica));
+    }
+    let reach = StoreClientDependencies {
+        replicas: Arc::new(replicas),
+        network: Arc::new(cluster.hub.network_of(NodeId(1))),
+        peers: Arc::new(vec![leader]),
+    };
+    let watching = StoreClient::new(reach, rand::random(), StoreClientOptions::default());
+    let mut watch = watching.watch_account(account).await.unwrap();
+    is_current.store(false, Ordering::Relaxed);
+    let switches = async {
+        // A change of the source wakes the watcher too, but without a MODSEQ.
+        while watch.wait_for_change().await.unwrap().is_none() {
+            append(client, account, "one").await.unwrap();
+        }
+        is_current.store(true, Ordering::Relaxed);
+        while changes.receiver_count() == 0 {
+            watch.wait_for_change().await.unwrap();
+        }
+    };
+    tokio::time::timeout(PATIENCE, switches).await.unwrap();
+    drop(watching);
     cluster.end().await;
 }
