@@ -9,6 +9,7 @@
 mod move_limits;
 mod movers;
 mod registration;
+mod repair_timers;
 mod replicas;
 
 use std::{
@@ -27,7 +28,7 @@ use mailrook_transport::{ClusterNetwork, LinkRoute, TlsNetwork};
 use mailrook_types::{NodeId, ShardId};
 use tokio::{sync::Mutex, task::JoinHandle, time::Instant};
 
-use self::{movers::Movers, replicas::ReplicaSteps};
+use self::{movers::Movers, repair_timers::RepairTimers, replicas::ReplicaSteps};
 use crate::{
     ca_rotation,
     cluster_state::{self, ClusterState, ReportedGroup},
@@ -114,6 +115,7 @@ struct RunningController {
     rotation_checked: Option<Instant>,
     /// Time at which each unreachable node stopped responding.
     unreachable_since: BTreeMap<NodeId, Instant>,
+    repair_timers: RepairTimers,
     replica_steps: ReplicaSteps,
     leader_preference: LeaderPreferenceTracker,
     movers: Movers,
@@ -134,6 +136,7 @@ impl ClusterController {
             known_members: None,
             rotation_checked: None,
             unreachable_since: BTreeMap::new(),
+            repair_timers: RepairTimers::default(),
             replica_steps: ReplicaSteps::default(),
             leader_preference: LeaderPreferenceTracker::default(),
             movers: Movers::default(),
@@ -256,11 +259,9 @@ impl RunningController {
             let since = self.unreachable_since.get(&node);
             since.map_or(Duration::ZERO, Instant::elapsed)
         };
-        let steps = plan(
-            &self
-                .leader_preference
-                .apply(cluster.to_planner_view(absent)),
-        );
+        let mut input = cluster.to_planner_view(absent);
+        self.repair_timers.mark_overdue(&mut input);
+        let steps = plan(&self.leader_preference.apply(input));
         self.replica_steps.start_plan(context, &cluster, steps);
         self.replica_steps.drop_stray_replicas(context, &cluster);
         self.enable_new_shards(&cluster).await?;

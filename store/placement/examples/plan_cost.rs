@@ -36,6 +36,8 @@ fn view(nodes: u64, shards: u32) -> PlacementInput {
             lagging_voters: Vec::new(),
             stopped_replicas: Vec::new(),
             repairing_replicas: Vec::new(),
+            log_only_replicas: Vec::new(),
+            overdue_repairs: Vec::new(),
             in_joint_config: false,
         }
     };

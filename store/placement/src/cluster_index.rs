@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mailrook_types::{NodeId, ShardId};
+use mailrook_types::{NodeId, ReplicaCapabilities, ReplicaData, ShardId};
 
 use crate::{
     NodePlacementState, PlacementGroup, PlacementInput, PlacementNode, placement_input::quorum_size,
@@ -115,10 +115,40 @@ impl<'v> ClusterIndex<'v> {
         self.node(id).is_some_and(|node| node.degraded.is_some())
     }
 
-    /// True if the node's replica has unrepaired damage.
-    pub(crate) fn is_damaged(&self, group: &PlacementGroup, id: NodeId) -> bool {
-        let damaged = &self.input.masked_faults.damaged_replicas;
-        group.repairing_replicas.contains(&id) || damaged.contains(&(group.shard, id))
+    /// Derives what the node's replica can do from the reports.
+    pub(crate) fn capabilities(&self, group: &PlacementGroup, id: NodeId) -> ReplicaCapabilities {
+        let data = if group.log_only_replicas.contains(&id) {
+            ReplicaData::Unusable
+        } else if group.repairing_replicas.contains(&id) {
+            ReplicaData::DamagedTables
+        } else if (self.input.masked_faults.damaged_replicas).contains(&(group.shard, id)) {
+            ReplicaData::DamagedBodies
+        } else {
+            ReplicaData::Intact
+        };
+        let is_voter = group.voters.contains(&id);
+        ReplicaCapabilities {
+            is_voter,
+            is_running: self.is_reachable(id) && !group.stopped_replicas.contains(&id),
+            is_current: match is_voter {
+                true => !group.lagging_voters.contains(&id),
+                false => group.learner(id).is_some_and(|learner| learner.caught_up),
+            },
+            data,
+        }
+    }
+
+    /// Returns the current members that have a capability.
+    pub(crate) fn current_replicas(
+        &self,
+        group: &PlacementGroup,
+        is_capable: fn(ReplicaCapabilities) -> bool,
+    ) -> Vec<NodeId> {
+        let counts = |id: &NodeId| {
+            let replica = self.capabilities(group, *id);
+            replica.is_current && is_capable(replica)
+        };
+        group.members().filter(counts).collect()
     }
 
     /// True if the node can get new replicas, votes and leaderships.
@@ -166,7 +196,8 @@ impl<'v> ClusterIndex<'v> {
         quorum: usize,
     ) -> bool {
         let writers = || voters.iter().filter(|id| self.can_write(group, **id));
-        writers().count() >= quorum && writers().any(|id| !group.repairing_replicas.contains(id))
+        writers().count() >= quorum
+            && writers().any(|id| self.capabilities(group, *id).can_supply_tables())
     }
 
     /// True if a change to `voters` would stop the group's writes, or leave no voter with working
@@ -177,7 +208,7 @@ impl<'v> ClusterIndex<'v> {
         let has_tables = |voters: &[NodeId]| {
             voters
                 .iter()
-                .any(|id| !group.repairing_replicas.contains(id))
+                .any(|id| !self.capabilities(group, *id).has_failed_tables())
         };
         (can_commit(&group.voters) && !can_commit(voters))
             || (has_tables(&group.voters) && !has_tables(voters))

@@ -7,11 +7,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mailrook_types::{NodeId, ShardId};
+use mailrook_types::{NodeId, ReplicaCapabilities, ShardId};
 
 use crate::{
     NodePlacementState, PlacementGroup, PlacementInput, cluster_index::ClusterIndex,
-    placement_input::quorum_size, status::up_to_date_replicas,
+    placement_input::quorum_size,
 };
 
 /// Latent faults, which cause no outage now but would make the next failure worse.
@@ -149,17 +149,33 @@ impl LossImpact {
                 self.without_room.push(group.shard);
             }
         }
-        let loses_last = |counts: &dyn Fn(NodeId) -> bool| {
-            let complete = up_to_date_replicas(group).filter(|id| cluster.is_reachable(*id));
-            let mut counted = complete.filter(|id| counts(*id)).peekable();
-            counted.peek().is_some() && counted.all(&is_lost)
-        };
-        let is_intact = |id| !cluster.is_damaged(group, id);
-        if loses_last(&|_| true)
-            || loses_last(&is_intact)
-            || loses_last(&|id| is_intact(id) && !cluster.is_degraded(id))
-        {
+        if loses_best_copy(cluster, group, &is_lost) {
             self.without_copy.push(group.shard);
         }
     }
+}
+
+/// True if the lost nodes include all replicas of some quality, so that only worse ones remain.
+fn loses_best_copy(
+    cluster: &ClusterIndex<'_>,
+    group: &PlacementGroup,
+    is_lost: &dyn Fn(NodeId) -> bool,
+) -> bool {
+    let mut healthy = cluster.current_replicas(group, ReplicaCapabilities::is_intact);
+    healthy.retain(|id| !cluster.is_degraded(*id));
+    // A lagging voter still has its tables, and a learner's progress is known only to a leader.
+    let may_have_tables = |id: &NodeId| {
+        let replica = cluster.capabilities(group, *id);
+        let is_filled = replica.is_voter || replica.is_current || group.leader.is_none();
+        is_filled && replica.can_supply_tables()
+    };
+    let qualities: [Vec<NodeId>; 6] = [
+        healthy,
+        cluster.current_replicas(group, ReplicaCapabilities::is_intact),
+        cluster.current_replicas(group, ReplicaCapabilities::can_supply_tables),
+        cluster.current_replicas(group, ReplicaCapabilities::can_serve),
+        cluster.current_replicas(group, |replica| replica.is_running),
+        group.members().filter(may_have_tables).collect(),
+    ];
+    (qualities.iter()).any(|nodes| !nodes.is_empty() && nodes.iter().all(|id| is_lost(*id)))
 }

@@ -78,6 +78,10 @@ pub struct PlacementGroup {
     pub stopped_replicas: Vec<NodeId>,
     /// Members whose tables have failed. They keep their log and vote, and repair themselves.
     pub repairing_replicas: Vec<NodeId>,
+    /// Those repairing replicas that serve nothing.
+    pub log_only_replicas: Vec<NodeId>,
+    /// Those repairing replicas that failed more than [`PlacementInput::heal_after_ms`] ago.
+    pub overdue_repairs: Vec<NodeId>,
     /// True during a membership change: the configuration is joint, or not yet committed.
     pub in_joint_config: bool,
     /// Nodes in the group's placement record, which may have a replica. Empty only if the group was
@@ -102,6 +106,12 @@ impl PlacementGroup {
 
     pub(crate) fn learner(&self, id: NodeId) -> Option<&PlacementLearner> {
         self.learners.iter().find(|learner| learner.node == id)
+    }
+
+    /// Voters, then learners.
+    pub(crate) fn members(&self) -> impl Iterator<Item = NodeId> {
+        let learners = self.learners.iter().map(|learner| learner.node);
+        self.voters.iter().copied().chain(learners)
     }
 
     /// True if the node is a voter or a learner.

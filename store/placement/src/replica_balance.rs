@@ -59,7 +59,8 @@ fn resume_moves(
         let mut extra = group.possible_hosts();
         extra.retain(|id| {
             let full = cluster.node(*id).is_none_or(|node| node.disk_full);
-            !target.includes(*id) && cluster.can_keep_replicas(*id) && !full
+            let has_failed = cluster.capabilities(group, *id).has_failed_tables();
+            !target.includes(*id) && cluster.can_keep_replicas(*id) && !full && !has_failed
         });
         let found = candidate_nodes(cluster, &extra, counts)
             .into_iter()

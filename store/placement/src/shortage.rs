@@ -2,13 +2,12 @@
 //!
 //! Advice promises an automatic repair only if the group has a quorum and a node for the replica.
 
-use mailrook_types::NodeId;
+use mailrook_types::{NodeId, ReplicaCapabilities};
 
 use crate::{
     PlacementGroup,
     cluster_index::ClusterIndex,
     placement_input::quorum_size,
-    status::up_to_date_replicas,
     target::{TargetPlacement, can_take_replica},
 };
 
@@ -38,8 +37,7 @@ pub(crate) fn diagnose(
             "If this persists, no healthy node has room for it: add a node.",
         );
     }
-    let is_running =
-        |id: &&NodeId| cluster.is_reachable(**id) && !group.stopped_replicas.contains(id);
+    let is_running = |id: &&NodeId| cluster.capabilities(group, **id).can_vote();
     let has_quorum =
         group.voters.iter().filter(is_running).count() >= quorum_size(group.voters.len());
     let Some(target) = target.filter(|_| has_quorum) else {
@@ -91,7 +89,7 @@ fn lost_quorum(cluster: &ClusterIndex<'_>, group: &PlacementGroup) -> Shortage {
         reason += &format!("; stopped or missing on {stopped}");
         advice += &format!(" Check the disk and restart Mailrook on {stopped}.");
     }
-    let intact = intact_replicas(cluster, group);
+    let intact = cluster.current_replicas(group, ReplicaCapabilities::is_intact);
     advice += &match intact.is_empty() {
         true => {
             " If all replicas are lost, restore a backup: see docs/guides/operations/backup.md."
@@ -146,8 +144,9 @@ fn replica_shortage(
             },
         ));
     }
-    if group.repairing_replicas.contains(&id) {
-        let sources = names(cluster, &intact_replicas(cluster, group));
+    if cluster.capabilities(group, id).has_failed_tables() {
+        let sources = cluster.current_replicas(group, ReplicaCapabilities::can_supply_tables);
+        let sources = names(cluster, &sources);
         return Some(shortage(
             format!("the tables on {name} have failed"),
             match sources.is_empty() {
@@ -187,11 +186,6 @@ fn unreachable_node(cluster: &ClusterIndex<'_>, name: &str, has_spare_node: bool
             format!("Bring {name} back, or add a node with `mailrook node token`."),
         ),
     }
-}
-
-fn intact_replicas(cluster: &ClusterIndex<'_>, group: &PlacementGroup) -> Vec<NodeId> {
-    let is_intact = |id: &NodeId| cluster.is_reachable(*id) && !cluster.is_damaged(group, *id);
-    up_to_date_replicas(group).filter(is_intact).collect()
 }
 
 fn names(cluster: &ClusterIndex<'_>, ids: &[NodeId]) -> String {

@@ -1,24 +1,14 @@
 //! Status for the operator: under-replicated groups and stuck replicas.
 
-use mailrook_types::{NodeId, ShardId};
+use mailrook_types::{NodeId, ReplicaCapabilities, ShardId};
 
 use crate::{
-    NodePlacementState, PlacementGroup, PlacementInput,
+    NodePlacementState, PlacementInput,
     cluster_index::{ClusterIndex, NodeAvailability},
     plan::targets,
     shortage::diagnose,
     target,
 };
-
-/// Nodes with a complete replica: voters that are not far behind, and learners that have caught up,
-/// unless their replica is stopped.
-pub(crate) fn up_to_date_replicas(group: &PlacementGroup) -> impl Iterator<Item = NodeId> {
-    let voters = group.voters.iter().copied();
-    let voters = voters.filter(|id| !group.lagging_voters.contains(id));
-    let learners = group.learners.iter().filter(|learner| learner.caught_up);
-    let all = voters.chain(learners.map(|learner| learner.node));
-    all.filter(|id| !group.stopped_replicas.contains(id))
-}
 
 /// Group with fewer complete replicas than configured.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,11 +32,9 @@ pub fn under_replicated_groups(input: &PlacementInput) -> Vec<UnderReplicatedGro
     let want = cluster.replicas_wanted();
     let mut found = Vec::new();
     for (shard, group) in &cluster.groups {
-        let good = up_to_date_replicas(group)
-            .filter(|id| cluster.can_keep_replicas(*id) && cluster.is_reachable(*id));
-        let have = good
-            .filter(|id| !cluster.is_degraded(*id) && !group.repairing_replicas.contains(id))
-            .count();
+        let mut good = cluster.current_replicas(group, ReplicaCapabilities::can_supply_tables);
+        good.retain(|id| cluster.can_keep_replicas(*id) && !cluster.is_degraded(*id));
+        let have = good.len();
         if have < want {
             let shortage = diagnose(&cluster, group, targets.get(shard));
             found.push(UnderReplicatedGroup {

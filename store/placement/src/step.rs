@@ -101,7 +101,7 @@ fn successor(
         .iter()
         .copied()
         .filter(|id| group.leader != Some(*id) && could_lead(cluster, group, *id))
-        .filter(|id| cluster.is_up_to_date(group, *id))
+        .filter(|id| cluster.capabilities(group, *id).can_lead())
         .min_by_key(|id| {
             (
                 cluster.is_backing_off(group, *id),
@@ -117,7 +117,7 @@ pub(crate) fn could_lead(cluster: &ClusterIndex<'_>, group: &PlacementGroup, id:
     group.voters.contains(&id)
         && cluster.is_eligible(id)
         && !cluster.is_witness(id)
-        && !group.repairing_replicas.contains(&id)
+        && !cluster.capabilities(group, id).has_failed_tables()
 }
 
 /// Moves the set of voters as close to the target as is currently possible.
@@ -283,6 +283,9 @@ fn reason_to_add(
         NodeAvailability::Removed => format!("{name} replaces {old}, which was removed"),
         NodeAvailability::Lost => format!("{name} replaces {old}, which is lost"),
         NodeAvailability::Draining => format!("{name} replaces {old}, which is being drained"),
+        _ if cluster.capabilities(group, *leaves).has_failed_tables() => {
+            format!("{name} replaces {old}, whose tables have failed")
+        }
         NodeAvailability::Available if cluster.zone(node) != cluster.zone(*leaves) => {
             format!("{name} replaces {old}, to spread replicas across zones")
         }
@@ -298,7 +301,7 @@ fn remove_leftover(
     group: &PlacementGroup,
     target: &TargetPlacement,
 ) -> Option<PlacementStep> {
-    if (group.voters.iter()).all(|id| group.repairing_replicas.contains(id)) {
+    if (group.voters.iter()).all(|id| cluster.capabilities(group, *id).has_failed_tables()) {
         // A leftover replica may have the only intact tables.
         return None;
     }

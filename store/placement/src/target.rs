@@ -7,6 +7,7 @@ use mailrook_types::NodeId;
 use crate::{
     PlacementGroup,
     cluster_index::{ClusterIndex, CountsByNode, NodeAvailability, count_of},
+    placement_input::quorum_size,
 };
 
 /// Replicas and voters that a group should have.
@@ -41,6 +42,7 @@ impl TargetPlacement {
         }
         let mut holders = staying_voters(cluster, group, counts);
         add_holders(cluster, group, &mut holders, counts);
+        replace_failed_holders(cluster, group, &mut holders, counts);
         let voters = choose_voters(cluster, group, &holders);
         TargetPlacement {
             replica_nodes: holders,
@@ -135,20 +137,59 @@ fn add_holders(
     counts: &mut CountsByNode,
 ) {
     while holders.len() < cluster.replicas_wanted() {
-        let open = cluster.nodes().map(|node| node.id);
-        let open = open.filter(|id| !holders.contains(id));
-        let classed = open.filter_map(|id| Some((candidate_class(cluster, group, id)?, id)));
-        let best = classed.min_by_key(|(class, id)| {
-            let same_zone = cluster.count_in_same_zone(*id, holders);
-            let last_resort = *class == CandidateClass::FullLearner;
-            (last_resort, same_zone, *class, count_of(counts, *id), *id)
-        });
-        let Some((_, id)) = best else {
+        let Some((_, id)) = best_candidate(cluster, group, holders, counts, |_| true) else {
             break;
         };
         holders.push(id);
         *counts.entry(id).or_default() += 1;
     }
+}
+
+/// Moves replicas whose repair is overdue to spare nodes, if the group can commit without them. A
+/// move that has begun goes on, because only one controller knows since when a repair has run.
+fn replace_failed_holders(
+    cluster: &ClusterIndex<'_>,
+    group: &PlacementGroup,
+    holders: &mut Vec<NodeId>,
+    counts: &mut CountsByNode,
+) {
+    let is_spare = |id: NodeId| {
+        can_take_replica(cluster, group, id) && !cluster.capabilities(group, id).has_failed_tables()
+    };
+    let quorum = quorum_size(group.voters.len());
+    for failed in &group.repairing_replicas {
+        let (mut staying, mut voters) = (holders.clone(), group.voters.clone());
+        staying.retain(|id| id != failed);
+        voters.retain(|id| id != failed);
+        if holders.contains(failed)
+            && cluster.can_commit(group, &voters, quorum)
+            && let Some((class, spare)) = best_candidate(cluster, group, &staying, counts, is_spare)
+            && (class == CandidateClass::Learner || group.overdue_repairs.contains(failed))
+        {
+            // The failed replica stays counted, so that its node attracts no others.
+            *counts.entry(spare).or_default() += 1;
+            staying.push(spare);
+            *holders = staying;
+        }
+    }
+}
+
+/// Returns the best allowed node to join `holders`.
+fn best_candidate(
+    cluster: &ClusterIndex<'_>,
+    group: &PlacementGroup,
+    holders: &[NodeId],
+    counts: &CountsByNode,
+    is_allowed: impl Fn(NodeId) -> bool,
+) -> Option<(CandidateClass, NodeId)> {
+    let open = cluster.nodes().map(|node| node.id);
+    let open = open.filter(|id| !holders.contains(id) && is_allowed(*id));
+    let classed = open.filter_map(|id| Some((candidate_class(cluster, group, id)?, id)));
+    classed.min_by_key(|(class, id)| {
+        let same_zone = cluster.count_in_same_zone(*id, holders);
+        let last_resort = *class == CandidateClass::FullLearner;
+        (last_resort, same_zone, *class, count_of(counts, *id), *id)
+    })
 }
 
 /// Suitability of a node for a replica. Existing learners rank first, so that their catch-up is not
@@ -204,7 +245,7 @@ pub(crate) fn is_ready_to_vote(
     id: NodeId,
 ) -> bool {
     let caught_up = group.learner(id).is_some_and(|learner| learner.caught_up);
-    caught_up && cluster.is_eligible(id) && !group.repairing_replicas.contains(&id)
+    caught_up && cluster.is_eligible(id) && !cluster.capabilities(group, id).has_failed_tables()
 }
 
 fn choose_voters(

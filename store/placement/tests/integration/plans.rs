@@ -50,6 +50,8 @@ fn group(shard: u32, text: &str) -> PlacementGroup {
         lagging_voters: Vec::new(),
         stopped_replicas: Vec::new(),
         repairing_replicas: Vec::new(),
+        log_only_replicas: Vec::new(),
+        overdue_repairs: Vec::new(),
         in_joint_config: false,
         assigned_nodes: Vec::new(),
     };
@@ -737,4 +739,63 @@ fn backoff_of_most_voters_moves_no_leader() {
     node(&mut view, 1).is_in_leader_backoff = true;
     node(&mut view, 2).is_in_leader_backoff = true;
     assert!(planned(&view).is_empty());
+}
+
+/// Builds a cluster with one group, whose replicas on `failed` are log-only.
+fn with_log_only(nodes: u64, group: &str, failed: &[u64]) -> PlacementInput {
+    let mut cluster = view(nodes, &[group]);
+    let group = &mut cluster.groups[0];
+    group.repairing_replicas = failed.iter().copied().map(NodeId).collect();
+    group.log_only_replicas = group.repairing_replicas.clone();
+    cluster
+}
+
+#[test]
+fn node_with_the_only_working_tables_is_named_despite_damage_or_lag() {
+    let named = |cluster: &PlacementInput| -> Vec<u64> {
+        let all = node_loss_impacts(cluster).into_iter();
+        all.filter(|(_, lost)| !lost.without_copy.is_empty())
+            .map(|(node, _)| node.0)
+            .collect()
+    };
+    let mut three = with_log_only(3, "1* 2 3", &[2, 3]);
+    three.masked_faults.damaged_replicas = [(ShardId(1), NodeId(1))].into();
+    assert_eq!(named(&three), [1]);
+    let advice = &under_replicated_groups(&three)[0].advice;
+    assert!(advice.starts_with("Keep mail1 running"), "{advice}");
+    three.groups[0].repairing_replicas.push(NodeId(1));
+    assert_eq!(named(&three), [1]);
+
+    let mut lagging = with_log_only(3, "1 2* 3", &[2, 3]);
+    lagging.groups[0].lagging_voters = vec![NodeId(1)];
+    assert_eq!(named(&lagging), [1]);
+
+    assert_eq!(named(&with_log_only(2, "1* + 2", &[1])), [2]);
+    let mut leaderless = view(2, &["1 + 2(filling)"]);
+    leaderless.groups[0].stopped_replicas = vec![NodeId(1)];
+    assert_eq!(named(&leaderless), [2]);
+}
+
+#[test]
+fn overdue_repair_moves_to_a_spare_node_if_the_others_have_a_quorum() {
+    let overdue = |nodes: u64| {
+        let mut cluster = with_log_only(nodes, "1* 2 3", &[3]);
+        cluster.groups[0].overdue_repairs = vec![NodeId(3)];
+        cluster
+    };
+    assert_eq!(planned(&overdue(4)), ["1: add 4"]);
+    assert!(planned(&overdue(3)).is_empty());
+    let mut needed = overdue(4);
+    node(&mut needed, 2).unreachable_for_ms = Some(1);
+    assert!(planned(&needed).is_empty());
+    // A new controller starts no replacement early, but completes one.
+    for (group, expected) in [
+        ("1* 2 3", ""),
+        ("1* 2 3 + 4(filling)", ""),
+        ("1* 2 3 + 4", "1: vote 1 2 4"),
+        ("1* 2 4 + 3", "1: remove 3"),
+    ] {
+        let actions = planned(&with_log_only(4, group, &[3]));
+        assert_eq!(actions.concat(), expected, "{group}");
+    }
 }

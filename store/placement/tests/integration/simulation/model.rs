@@ -211,6 +211,8 @@ impl Model {
             lagging_voters: Vec::new(),
             stopped_replicas: Vec::new(),
             repairing_replicas: Vec::new(),
+            log_only_replicas: Vec::new(),
+            overdue_repairs: Vec::new(),
             in_joint_config: group.next.is_some(),
             assigned_nodes: group.recorded.iter().copied().collect(),
         });
