@@ -1115,6 +1115,9 @@ operations! {
             /// Time for which all nodes must run a new version before the feature level rises.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             upgrade_after_ms: Option<u64>,
+            /// True to add shards or replicas even if no room is left for those of a lost node.
+            #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+            force: bool,
         } => {
             operation: write "cluster-set" in Cluster;
             call: cluster_set -> ();
@@ -1131,6 +1134,7 @@ operations! {
                     auto_rebalance_bytes_per_second
                         .map(|rate| format!("auto-rebalance {rate} B/s")),
                     upgrade_after_ms.map(|ms| format!("upgrade-after {ms} ms")),
+                    force.then(|| "force".to_owned()),
                 ]
                 .into_iter()
                 .flatten()

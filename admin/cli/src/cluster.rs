@@ -36,6 +36,9 @@ pub enum ClusterCommand {
         /// Settings to change.
         #[command(flatten)]
         change: SetArguments,
+        /// Add shards or replicas even if no room is left for those of a lost node
+        #[arg(long)]
+        force: bool,
         /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
@@ -245,6 +248,7 @@ pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), Cli
     match command {
         ClusterCommand::Set {
             change: arguments,
+            force,
             yes,
         } => {
             if let Some(shards) = arguments.shards
@@ -265,6 +269,7 @@ pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), Cli
                 }),
                 auto_rebalance_bytes_per_second: arguments.auto_rebalance,
                 upgrade_after_ms: arguments.upgrade_after.map(ms),
+                force,
             };
             done(
                 context,
