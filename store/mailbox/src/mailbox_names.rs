@@ -188,15 +188,9 @@ pub(crate) fn create(
 ) -> MailboxId {
     let id = MailboxId(account.record.next_mailbox);
     account.record.next_mailbox += 1;
-    let clock = u32::try_from(account.time().as_secs())
-        .unwrap_or(0)
-        .min(u32::MAX - MAILBOXES_MAX);
-    account.record.last_uid_validity =
-        clock.max(account.record.last_uid_validity.saturating_add(1));
     account.record.mailboxes += 1;
     let record = MailboxRecord {
-        uid_validity: UidValidity::new(account.record.last_uid_validity)
-            .unwrap_or(UidValidity::MIN),
+        uid_validity: next_uid_validity(account),
         uid_next: 1,
         highest_modseq: account.modseq(),
         history_floor: ModSeq::ZERO,
@@ -225,6 +219,16 @@ pub(crate) fn create(
     account.put(key::name(account.id, name), None, name_record.encode());
     MailboxEdit::new(id, record).commit(account);
     id
+}
+
+/// Assigns a UIDVALIDITY above all that the account has assigned.
+pub(crate) fn next_uid_validity(account: &mut AccountEdit<'_>) -> UidValidity {
+    let clock = u32::try_from(account.time().as_secs())
+        .unwrap_or(0)
+        .min(u32::MAX - MAILBOXES_MAX);
+    account.record.last_uid_validity =
+        clock.max(account.record.last_uid_validity.saturating_add(1));
+    UidValidity::new(account.record.last_uid_validity).unwrap_or(UidValidity::MIN)
 }
 
 /// Deletes a mailbox. It disappears at once; its data is purged later.

@@ -217,6 +217,7 @@ impl AccountReplay {
                 recipients.any(|recipient| recipient.account == self.account)
             }
             ShardCommand::MoveAccount(command) => command.account == self.account,
+            ShardCommand::RenewUidValidity { account, .. } => *account == self.account,
             // The next UIDs depend on it.
             ShardCommand::SkipNumbers => true,
             // POP3 deletes only under its lock.

@@ -80,6 +80,14 @@ pub enum ShardCommand {
     /// Adds a batch of existing table entries to the index by key, which is maintained from the
     /// first such command on. Since [`Feature::TableIndex`](mailrook_types::Feature::TableIndex).
     IndexTables,
+    /// Gives a new UIDVALIDITY to a mailbox that may have reused UIDs after a rollback. Since
+    /// [`Feature::Rollbacks`](mailrook_types::Feature::Rollbacks).
+    RenewUidValidity {
+        /// Owner of the mailbox.
+        account: AccountId,
+        /// The mailbox. The command has no effect if this shard no longer serves it.
+        mailbox: MailboxId,
+    },
 }
 
 impl ShardCommand {
@@ -182,6 +190,7 @@ impl ShardCommand {
             | ShardCommand::Upload(_)
             | ShardCommand::MoveSlots(_)
             | ShardCommand::IndexTables
+            | ShardCommand::RenewUidValidity { .. }
             | ShardCommand::SkipNumbers => false,
             // Nothing expires while the log time is ahead.
             ShardCommand::RewindTime { .. } => true,

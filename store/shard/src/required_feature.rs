@@ -35,6 +35,7 @@ impl ShardCommand {
             Self::RewindTime { .. } => Feature::TimeRewind,
             Self::DeliverWithSieve { .. } => Feature::Sieve,
             Self::IndexTables => Feature::TableIndex,
+            Self::RenewUidValidity { .. } => Feature::Rollbacks,
         }
     }
 }

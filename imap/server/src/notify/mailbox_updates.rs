@@ -37,6 +37,12 @@ impl MailboxUpdates {
         let mut pages =
             ChangedMessagePages::new(account, selected.id, selected.known_mod_seq, None);
         let changes = pages.next_with_status(store).await?.ok_or(MAILBOX_GONE)?;
+        // RFC 9051 §2.3.1.1: UIDs must keep their meaning during a session.
+        if changes.status.uid_validity != selected.uid_validity {
+            return Err(CommandError::CloseSession(
+                "the selected mailbox has a new UIDVALIDITY, please reconnect",
+            ));
+        }
         let view = &selected.sequence_map;
         let (expunged, arrived) = match (&changes.vanished, changes.next) {
             (Some(vanished), None) => {

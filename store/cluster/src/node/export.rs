@@ -156,6 +156,16 @@ impl Node {
         }
     }
 
+    /// Moves a group that this node leads to `term` or a later one, by an election, so that a backup
+    /// can tell its later entries from those of an abandoned history.
+    ///
+    /// # Errors
+    /// Fails if this node is not the leader, or is not elected again.
+    pub async fn raise_term(&self, shard: ShardId, term: u64) -> Result<(), GroupError> {
+        let group = self.exported_replica(shard)?;
+        group.raise_term(term).await
+    }
+
     /// Size of all writes to the Raft log since startup, in percent of the log's size limit.
     pub fn log_written_percent(&self) -> u64 {
         self.inner.log_written_percent()

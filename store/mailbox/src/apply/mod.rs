@@ -126,6 +126,10 @@ pub(crate) fn apply(
             }
             ShardReply::Slots(split_refusal(slot_move::apply(&mut tx, command))?)
         }
+        ShardCommand::RenewUidValidity { account, mailbox } => {
+            crate::uid_reuse::renew_uid_validity(&mut tx, *account, *mailbox)?;
+            ShardReply::Done
+        }
         ShardCommand::SkipNumbers => {
             skip_numbers::apply(&mut tx);
             ShardReply::Done

@@ -20,7 +20,7 @@ use thiserror::Error;
 use super::{raft_group::RaftGroup, replica_state::ReplicaState, wire::WireVote};
 
 /// Number of low bits of a term that count elections: enough for one per second for 136 years.
-/// Backups derive their timelines from the remaining bits.
+/// Backups derive their timelines from the remaining bits, and from the top 12 of these.
 const ELECTION_BITS: u32 = 32;
 
 /// Number of quorum recoveries that preceded `term`.

@@ -145,3 +145,32 @@ fn empty_directory_is_left_empty() {
     assert!(QuorumRecovery::open(dir.path()).is_err());
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn raised_term_keeps_every_replica_and_entry() {
+    const TERM: u64 = 1 << 20;
+    let cluster = Cluster::with_three_replicas(|_| {}).await;
+    cluster.put(ONE, 1, b"before").await;
+    let leader = cluster.leader(ONE).await;
+    let follower = cluster.ids().into_iter().find(|id| *id != leader).unwrap();
+    assert!(
+        cluster.nodes[&follower]
+            .raise_term(ONE, TERM)
+            .await
+            .is_err()
+    );
+    assert!(
+        cluster.nodes[&leader]
+            .raise_term(ONE, 1 << 32)
+            .await
+            .is_err()
+    );
+    cluster.nodes[&leader].raise_term(ONE, TERM).await.unwrap();
+    cluster.put(ONE, 2, b"after").await;
+    cluster.wait_for_value(ONE, 1, b"before").await;
+    cluster.wait_for_value(ONE, 2, b"after").await;
+    assert!(cluster.group(leader, ONE).status().term > TERM);
+    for id in cluster.ids() {
+        assert!(!cluster.group(id, ONE).is_stopped());
+    }
+}

@@ -1,0 +1,156 @@
+//! Mailboxes that assigned UIDs between a rollback and its detection. Clients may know other
+//! messages by those UIDs, so UIDVALIDITY must grow (RFC 9051 §2.3.1.1). POP3 UIDLs derive from it.
+
+use std::ops::ControlFlow;
+
+use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, prefix_end};
+use mailrook_types::{AccountId, MailboxId, UidValidity};
+
+use crate::{
+    field_reader::Damage,
+    key::{self, account_table},
+    mailbox_edit::MailboxEdit,
+    mailbox_names,
+    record::{AccountRecord, AccountStatus, IndexRecord, ShardRecord},
+    scan::{first_keys, scan_in},
+    transaction::{ShardTransaction, split_refusal},
+};
+
+/// Number of times that the shard has [skipped](crate::ShardCommand::SkipNumbers) its numbers.
+pub fn skip_count(view: &dyn ReadView) -> Result<u32, KvError> {
+    Ok(ShardRecord::read(view)?.skips.0)
+}
+
+/// Lists the mailboxes whose last message was saved after the log time `since_ms`. A reused UID
+/// whose message is gone again misleads no client.
+pub fn mailboxes_with_uids_since(
+    view: &dyn ReadView,
+    since_ms: i64,
+) -> Result<Vec<(AccountId, MailboxId)>, KvError> {
+    let (mut start, end) = (vec![key::ACCOUNT], [key::ACCOUNT + 1]);
+    let mut found = Vec::new();
+    while let Some(first) = first_keys(view, &start, &end, 1)?.pop() {
+        let id = first[1..].first_chunk::<8>();
+        let id = id.ok_or(Damage("a key of an account is too short"))?;
+        let account = AccountId(u64::from_be_bytes(*id));
+        start = prefix_end(&key::account_prefix(account));
+        let Some(record) = view.get(KeySpace::Index, &key::account(account))? else {
+            continue;
+        };
+        if !assigns_uids(&AccountRecord::decode(&record)?) {
+            continue;
+        }
+        for (_, mailbox) in mailbox_names::by_prefix(view, account, "")? {
+            if last_saved_ms(view, account, mailbox)? > Some(since_ms) {
+                found.push((account, mailbox));
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Applies [`RenewUidValidity`](crate::ShardCommand::RenewUidValidity).
+pub(crate) fn renew_uid_validity(
+    tx: &mut ShardTransaction<'_>,
+    account: AccountId,
+    mailbox: MailboxId,
+) -> Result<(), KvError> {
+    let Some(mut account) = tx.account(account)?.filter(|of| assigns_uids(&of.record)) else {
+        return Ok(());
+    };
+    let Ok(mut mailbox) = split_refusal(MailboxEdit::open(&account, mailbox))? else {
+        return Ok(());
+    };
+    let next = mailbox_names::next_uid_validity(&mut account);
+    // An adopted value can be above all that the account has assigned. Each rollback has its own count.
+    let above = mailbox
+        .record
+        .uid_validity
+        .get()
+        .saturating_add(account.record.skips.0.max(1));
+    mailbox.record.uid_validity = UidValidity::new(next.get().max(above)).unwrap_or(next);
+    // Wakes the sessions that have selected the mailbox.
+    mailbox.record.highest_modseq = account.modseq();
+    mailbox.commit(&mut account);
+    account.commit();
+    Ok(())
+}
+
+/// False if the account is not served here, or takes its UIDs from the source of a migration.
+fn assigns_uids(account: &AccountRecord) -> bool {
+    account.status == AccountStatus::Live
+        && !account.is_moved_or_moving()
+        && account.adoption.period().is_none()
+}
+
+fn last_saved_ms(
+    view: &dyn ReadView,
+    account: AccountId,
+    mailbox: MailboxId,
+) -> Result<Option<i64>, KvError> {
+    let start = key::mailbox_entry(account, account_table::INDEX, mailbox);
+    let (end, mut saved_ms) = (prefix_end(&start), None);
+    let range = (start.as_slice(), end.as_slice());
+    scan_in(
+        view,
+        KeySpace::Index,
+        range,
+        ScanDirection::Backward,
+        |_, value| {
+            saved_ms = Some(IndexRecord::decode(value)?.saved_ms);
+            Ok(ControlFlow::Break(()))
+        },
+    )?;
+    Ok(saved_ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use mailrook_kv::KvStore;
+    use mailrook_types::SystemFlags;
+
+    use super::*;
+    use crate::{
+        ShardCommand,
+        testing::{ACCOUNT, INBOX, World},
+    };
+
+    const RENEW: ShardCommand = ShardCommand::RenewUidValidity {
+        account: ACCOUNT,
+        mailbox: INBOX,
+    };
+
+    #[test]
+    fn only_mailboxes_with_new_messages_may_have_reused_uids() {
+        let mut world = World::new();
+        world.create("empty").unwrap();
+        world.append(2);
+        let since_ms = world.now;
+        let found =
+            |world: &World| mailboxes_with_uids_since(&world.store.snapshot(), since_ms).unwrap();
+        world.flag("2", SystemFlags::DELETED);
+        assert!(found(&world).is_empty());
+        world.append(1);
+        assert_eq!(found(&world), [(ACCOUNT, INBOX)]);
+    }
+
+    #[test]
+    fn renewal_raises_uid_validity_and_keeps_the_messages() {
+        let mut world = World::new();
+        world.append(2);
+        world.apply(&ShardCommand::SkipNumbers);
+        assert_eq!(skip_count(&world.store.snapshot()).unwrap(), 1);
+        let (before, messages) = (world.status(INBOX), world.index(INBOX));
+        world.apply(&RENEW);
+        let after = world.status(INBOX);
+        assert!(after.uid_validity.get() > before.uid_validity.get());
+        assert!(after.highest_modseq > before.highest_modseq);
+        assert_eq!(world.index(INBOX), messages);
+        World::empty().apply(&RENEW);
+    }
+
+    #[test]
+    fn renewal_keeps_its_encoding() {
+        assert_eq!(RENEW.encode(), [0, 16, 1, 1]);
+    }
+}
