@@ -143,7 +143,10 @@ pub struct BackupStatus {
     /// recent findings of `backup verify`.
     #[serde(default)]
     pub probed: bool,
-    /// True if backups have stopped because the server's data was rolled back.
+    /// True if backups have stopped because the server's data was rolled back or cloned.
     #[serde(default)]
     pub diverged: bool,
+    /// Times at which a restore finds the mail that rollbacks have lost (RFC 3339), oldest first.
+    #[serde(default)]
+    pub abandoned: Vec<String>,
 }

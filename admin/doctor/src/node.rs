@@ -210,26 +210,40 @@ fn judge_order(notes: &mut FindingsBuilder, failed: &FailedOrderInfo) {
     );
 }
 
-fn judge_backup(notes: &mut FindingsBuilder, backup: &BackupStatus) {
-    if backup.diverged {
-        notes.add(
-            Severity::Warning,
-            format!(
-                "New mail is not backed up: {} holds changes that the server lost when its data \
-                 was rolled back.",
-                backup.to
-            ),
-            "Set backup.to to a new directory or prefix on every node, and run `mailrook reload`. \
-             Keep the old repository: `mailrook restore domain --from` gets the delivered mail from it. \
-             For queued mail and revoked access, see docs/guides/operations/backup.md.",
-        );
+fn judge_rollbacks(notes: &mut FindingsBuilder, backup: &BackupStatus) {
+    if backup.abandoned.is_empty() {
         return;
     }
-    let advice = "Run `mailrook backup create` to start a backup now and see any error.";
+    let restore =
+        |time: &String| format!("`mailrook restore domain DOMAIN --key backup.key --at {time}`");
+    notes.add(
+        Severity::Warning,
+        "The server's data was rolled back. Mail that it lost is still in the backup.",
+        format!(
+            "For each domain, run {}. Then run `mailrook backup dismiss-rollback`. For queued mail \
+             and revoked access, see docs/guides/operations/backup.md.",
+            Vec::from_iter(backup.abandoned.iter().map(restore)).join(" and ")
+        ),
+    );
+}
+
+fn judge_backup(notes: &mut FindingsBuilder, backup: &BackupStatus) {
+    judge_rollbacks(notes, backup);
     let because = match backup.troubles.first() {
         Some(trouble) => format!(": {trouble}"),
         None => String::new(),
     };
+    if backup.diverged {
+        notes.add(
+            Severity::Warning,
+            format!("New mail is not backed up{because}."),
+            "If this lasts, set backup.to to a new directory or prefix on every node, and run \
+             `mailrook reload`. Keep the old repository: `mailrook restore domain --from` gets the \
+             delivered mail from it.",
+        );
+        return;
+    }
+    let advice = "Run `mailrook backup create` to start a backup now and see any error.";
     let is_running = backup.run.is_some();
     match backup.last_age_seconds {
         // Do not warn while the first backup is running: it may take a day.

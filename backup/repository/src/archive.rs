@@ -11,7 +11,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
-use crate::{GroupPosition, records, storage::StoredFile, timeline::position_on};
+use crate::{
+    GroupPosition, records,
+    storage::StoredFile,
+    timeline::{follows_rollback, position_on},
+};
 
 /// A committed entry of a group's Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -319,9 +323,15 @@ impl GroupLog {
             if let Some(gap) = log.gap_up_to(from, end) {
                 return Some(gap);
             }
-            let next = from.timeline() + 1;
-            let start = self.start_of(next).map_or(end, |start| start.index);
-            from = position_on(next, start.min(end));
+            let timelines = self.files.iter().map(|(file, _)| file.last.timeline());
+            let later = timelines.filter(|timeline| *timeline > from.timeline());
+            let next = later.fold(to.timeline(), u64::min);
+            let start = self.start_of(next).map(|start| start.index);
+            let resumes = match follows_rollback(next) {
+                true => start.unwrap_or(to.index),
+                false => start.map_or(end, |start| start.min(end)),
+            };
+            from = position_on(next, resumes);
         }
         self.up_to_timeline(to.timeline()).gap_up_to(from, to.index)
     }

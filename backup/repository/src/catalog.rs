@@ -62,6 +62,11 @@ impl BackupCatalog {
         self.repository.check_not_diverged()
     }
 
+    /// Lets the histories that rollbacks have abandoned expire like any backup. Returns their number.
+    pub fn dismiss_rollbacks(&self) -> Result<usize, BackupError> {
+        self.repository.release_abandoned()
+    }
+
     /// Describes the problem if a snapshot omits data that the servers could not read.
     pub fn omission(&self, id: &SnapshotId) -> Result<Option<String>, BackupError> {
         Ok(self

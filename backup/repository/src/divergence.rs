@@ -1,15 +1,25 @@
 //! Records that keep a rolled-back cluster from mixing two histories in one repository.
 //!
-//! Both files are in `removed`, where all releases ignore names that they do not know.
+//! The files are in `removed`, where all releases ignore names that they do not know.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::{BackupError, BackupWriter, latest::unless_damaged, repository::Repository};
+use crate::{
+    ArchivedEntry, BackupError, BackupWriter, SnapshotSummary, follows_rollback,
+    latest::unless_damaged, repository::Repository, timeline_of,
+};
 
-/// Mark of a diverged repository. It is empty, so that it fits on a full disk.
+/// Start of the name of an empty file that keeps an abandoned history from being pruned. The time
+/// of that history's end follows.
+const ABANDONED_PREFIX: &str = "abandoned.";
+
+/// Name of the file that stores the [`SkipCounts`].
+const SKIPS_FILE: &str = "removed/skips";
+
+/// Mark of a diverged repository. It holds a [`Claim`], or is empty and so fits on a full disk.
 const DIVERGED_FILE: &str = "removed/diverged";
 
 /// Name of the file that stores the [`Generation`].
@@ -27,7 +37,56 @@ pub struct Generation {
 
 mailrook_kv::wire_format!(Generation, "generation of the repository");
 
+/// Announcement that a rolled-back cluster will start a new timeline. A running cluster that
+/// continues the repository's history objects by removing it. Times are in Unix milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claim {
+    /// Time at which the cluster detected the rollback, which identifies the claimant.
+    pub detected_ms: i64,
+    /// First and last time at which the claiming process has archived to the repository, if it has.
+    pub archived_ms: Option<(i64, i64)>,
+}
+
+mailrook_kv::wire_format!(Claim, "claim to the repository");
+
+/// Numbers of times that shards have skipped UIDs. They outlive a second rollback to the same copy,
+/// which must skip further than the first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SkipCounts {
+    /// Highest count that any copy of the cluster has chosen.
+    pub reserved: u32,
+    /// Count of the copy that last started a timeline.
+    pub current: u32,
+}
+
+mailrook_kv::wire_format!(SkipCounts, "record of skipped UIDs");
+
+fn abandoned_file(end_ms: i64) -> String {
+    format!("removed/{ABANDONED_PREFIX}{end_ms}")
+}
+
 impl Repository {
+    /// See [`BackupWriter::abandoned_ends`].
+    pub(crate) fn abandoned_ends(&self) -> Result<Vec<i64>, BackupError> {
+        let files = self.storage.list("removed", "")?;
+        let ends = files.iter().filter_map(|file| {
+            file.name
+                .strip_prefix(ABANDONED_PREFIX)?
+                .parse::<i64>()
+                .ok()
+        });
+        Ok(ends.collect())
+    }
+
+    /// Ends all holds on abandoned histories, and returns their number.
+    pub(crate) fn release_abandoned(&self) -> Result<usize, BackupError> {
+        let ends = self.abandoned_ends()?;
+        for end_ms in &ends {
+            self.storage.remove(&abandoned_file(*end_ms))?;
+        }
+        Ok(ends.len())
+    }
+
     /// Fails with [`BackupError::Diverged`] if the repository has the mark.
     pub(crate) fn check_not_diverged(&self) -> Result<(), BackupError> {
         match self.storage.read(DIVERGED_FILE)? {
@@ -43,19 +102,103 @@ impl Repository {
 }
 
 impl BackupWriter {
-    /// Marks the repository as diverged, so that it can be opened only for reading. Returns the
-    /// error to report, even if the mark cannot be written.
+    /// Marks the repository as diverged, so that `backup verify` fails. Returns the error to report,
+    /// even if the mark cannot be written.
     pub fn mark_diverged(&self) -> BackupError {
         let repository = &self.shared.repository;
-        if let Err(error) = repository.storage.write(DIVERGED_FILE, Bytes::new()) {
+        if repository.check_not_diverged().is_ok()
+            && let Err(error) = repository.storage.write(DIVERGED_FILE, Bytes::new())
+        {
             tracing::warn!(%error, "cannot mark the backup repository as diverged; will retry");
         }
         repository.diverged()
     }
 
-    /// Fails with [`BackupError::Diverged`] if the repository was marked since it was opened.
-    pub fn check_not_diverged(&self) -> Result<(), BackupError> {
-        self.shared.repository.check_not_diverged()
+    /// True if the repository is marked as diverged, with or without a claim.
+    pub fn is_diverged(&self) -> Result<bool, BackupError> {
+        Ok(self
+            .shared
+            .repository
+            .storage
+            .read(DIVERGED_FILE)?
+            .is_some())
+    }
+
+    /// Removes the mark, and any claim with it.
+    pub fn clear_diverged(&self) -> Result<(), BackupError> {
+        self.shared.repository.storage.remove(DIVERGED_FILE)
+    }
+
+    /// Claim in the mark, if there is one.
+    pub fn claim(&self) -> Result<Option<Claim>, BackupError> {
+        let decode = |file: &[u8]| Claim::decode(file).ok();
+        unless_damaged(self.shared.repository.read_optional(DIVERGED_FILE, decode))
+    }
+
+    /// Marks the repository as diverged, with a claim.
+    pub fn record_claim(&self, claim: Claim) -> Result<(), BackupError> {
+        self.shared.write_signed(DIVERGED_FILE, claim.encode())
+    }
+
+    /// Last recorded counts; zero if the record is missing or damaged.
+    pub fn skip_counts(&self) -> Result<SkipCounts, BackupError> {
+        let decode = |file: &[u8]| SkipCounts::decode(file).ok();
+        let counts = unless_damaged(self.shared.repository.read_optional(SKIPS_FILE, decode))?;
+        Ok(counts.unwrap_or_default())
+    }
+
+    /// Replaces the recorded counts.
+    pub fn record_skip_counts(&self, counts: SkipCounts) -> Result<(), BackupError> {
+        self.shared.write_signed(SKIPS_FILE, counts.encode())
+    }
+
+    /// Time at which a restore includes everything in the repository, in Unix milliseconds.
+    pub fn history_end_ms(&self) -> Result<i64, BackupError> {
+        let repository = &self.shared.repository;
+        let mut end_ms = unless_damaged(repository.log_end())?.map(|end| end.time_ms);
+        end_ms = end_ms.max(
+            self.snapshots()?
+                .last()
+                .map(SnapshotSummary::recovery_point_ms),
+        );
+        let folders = repository.storage.list_folders("logs")?;
+        for group in folders.iter().filter_map(|name| name.parse::<u32>().ok()) {
+            end_ms = end_ms.max(self.archived_to(group)?.map(|last| last.time_ms));
+        }
+        Ok(end_ms.unwrap_or(0))
+    }
+
+    /// Keeps the end of an abandoned history restorable, until its rollback is dismissed.
+    pub fn hold_abandoned(&self, end_ms: i64) -> Result<(), BackupError> {
+        let storage = &self.shared.repository.storage;
+        storage.write(&abandoned_file(end_ms), Bytes::new())
+    }
+
+    /// Ends of the abandoned histories that are held, oldest first, in Unix milliseconds.
+    pub fn abandoned_ends(&self) -> Result<Vec<i64>, BackupError> {
+        self.shared.repository.abandoned_ends()
+    }
+
+    /// Archives entries of a replica that is on `timeline`, except those before its last rollback's
+    /// timeline: they would be taken for the abandoned entries with the same indexes and terms.
+    pub fn archive_on(
+        &self,
+        group: u32,
+        timeline: u64,
+        entries: &[ArchivedEntry],
+    ) -> Result<(), BackupError> {
+        let before =
+            |timeline: u64| entries.partition_point(|entry| timeline_of(entry.term) < timeline);
+        if before(timeline) == 0 {
+            return self.archive(group, entries);
+        }
+        let log = self.shared.repository.log(group)?;
+        let known = log.files().iter().map(|(file, _)| file.last.timeline());
+        let rollback = known
+            .chain([timeline])
+            .filter(|of| follows_rollback(*of))
+            .max();
+        self.archive(group, &entries[rollback.map_or(0, before)..])
     }
 
     /// Last recorded generation; `None` if the record is missing or damaged.

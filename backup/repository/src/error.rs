@@ -32,8 +32,8 @@ pub enum BackupError {
     /// The repository holds a history that the cluster has abandoned.
     #[error(
         "{target} holds changes that the server lost when its data was rolled back, so new mail \
-         is not backed up there. Keep it, because it can restore the lost mail. Set backup.to to a \
-         new directory or prefix on every node and run `mailrook reload`, or pass a new one to --to"
+         is not backed up there. If it is backup.to, see `mailrook status`: backups usually resume \
+         within a minute. Otherwise keep it for the lost mail, and pass a new directory or prefix to --to"
     )]
     Diverged {
         /// Repository location.

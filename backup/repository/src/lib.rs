@@ -67,14 +67,14 @@ mod writer;
 pub use age::{Identity, KeyError, Recipient};
 pub use archive::ArchivedEntry;
 pub use catalog::BackupCatalog;
-pub use divergence::Generation;
+pub use divergence::{Claim, Generation, SkipCounts};
 pub use error::BackupError;
 pub use group_writer::GroupWriter;
 pub use health::BackupHealth;
 pub use omissions::OmittedValue;
 pub use prune::Pruned;
 pub use reader::{BackupReader, GroupReader};
-pub use recovery_points::NearestRecoveryPoints;
+pub use recovery_points::{NearestRecoveryPoints, exact_time};
 pub use retention::Retention;
 pub use secrets::RepositorySecrets;
 pub use signed::RepositoryId;
@@ -82,6 +82,6 @@ pub use snapshot::{
     GroupManifest, GroupPosition, GroupSummary, SnapshotFacts, SnapshotId, SnapshotSummary,
 };
 pub use target::{BackupTarget, BucketTarget};
-pub use timeline::timeline_of;
+pub use timeline::{first_term, follows_rollback, recovery_count, timeline_of};
 pub use verify::{Verified, VerifyDepth};
 pub use writer::BackupWriter;

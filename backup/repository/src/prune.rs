@@ -92,6 +92,11 @@ impl Pruning<'_> {
         self.give_up_snapshots(damaged, &damage, &snapshots)?;
         // Otherwise a server whose clock is far ahead would treat all backups as expired.
         let now_ms = now_ms.min(marks.now_ms.saturating_add(REMOVAL_AFTER_MS));
+        // Point-in-time recovery must reach the end of each history that a rollback has abandoned.
+        let held = repository.abandoned_ends()?.into_iter();
+        let now_ms = held
+            .map(|end_ms| keep.expiry_ms(end_ms))
+            .fold(now_ms, i64::min);
         let kept = keep.choose(&snapshots, now_ms);
         let (mut kept_snapshots, mut expired): (Vec<_>, Vec<_>) = snapshots
             .iter()

@@ -42,8 +42,13 @@ impl fmt::Display for NearestRecoveryPoints {
 
 /// Formats the `--at` argument for a point in time.
 pub(crate) fn argument(time_ms: i64) -> String {
+    format!("--at {}", exact_time(time_ms))
+}
+
+/// Formats Unix milliseconds as an exact value for `--at`.
+pub fn exact_time(time_ms: i64) -> String {
     let time = DateTime::from_timestamp_millis(time_ms).unwrap_or_default();
-    format!("--at {}", time.to_rfc3339_opts(SecondsFormat::AutoSi, true))
+    time.to_rfc3339_opts(SecondsFormat::AutoSi, true)
 }
 
 /// Finds the entries missing after `position` in a group's log, if later files or snapshots show

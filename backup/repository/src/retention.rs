@@ -41,6 +41,11 @@ pub(crate) struct Kept {
 }
 
 impl Retention {
+    /// Last time at which point-in-time recovery is sure to reach `time_ms`.
+    pub(crate) fn expiry_ms(&self, time_ms: i64) -> i64 {
+        time_ms.saturating_add(i64::from(self.all_days) * DAY_MS)
+    }
+
     /// Selects the `snapshots` to retain by date. The most recently created one is always retained.
     pub(crate) fn choose(&self, snapshots: &[SnapshotSummary], now_ms: i64) -> Kept {
         let newest = snapshots.last().map(|newest| newest.id.clone());

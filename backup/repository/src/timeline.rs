@@ -1,8 +1,11 @@
-//! Timelines: the histories of a Raft group that quorum recoveries separate.
+//! Timelines: the histories of a Raft group that quorum recoveries and rollbacks separate.
 //!
 //! A recovery continues from one replica's last entry, and reuses the indexes of the entries that
 //! this replica lacked. Those entries stay in the archive, on the abandoned timeline. Timelines are
 //! derived from terms and timestamps; no file records them.
+//!
+//! A rolled-back group has already reused indexes and terms when it starts its timeline. Those
+//! entries are never archived, so that timeline can be restored only from its own snapshots.
 
 use std::collections::HashMap;
 
@@ -13,17 +16,38 @@ use crate::{
     archive::{GroupLog, LogFile},
 };
 
-/// Timeline of a Raft term: the number of earlier recoveries, which the store counts in the high
-/// half of its terms.
+/// Low bits of a term, which count the elections on one timeline.
+const ELECTION_BITS: u32 = 20;
+
+/// Low bits of a timeline, which count the rollbacks since the last quorum recovery. The store counts
+/// recoveries in the high half of its terms.
+const ROLLBACK_BITS: u32 = 32 - ELECTION_BITS;
+
+/// Timeline of a Raft term.
 pub fn timeline_of(term: u64) -> u64 {
-    term >> 32
+    term >> ELECTION_BITS
+}
+
+/// First Raft term of a timeline.
+pub fn first_term(timeline: u64) -> u64 {
+    timeline << ELECTION_BITS
+}
+
+/// Number of quorum recoveries up to a timeline.
+pub fn recovery_count(timeline: u64) -> u64 {
+    timeline >> ROLLBACK_BITS
+}
+
+/// True if a rollback has started the timeline.
+pub fn follows_rollback(timeline: u64) -> bool {
+    timeline.trailing_zeros() < ROLLBACK_BITS
 }
 
 /// Position at `index` that only entries of `timeline` or a later one can follow.
 pub(crate) fn position_on(timeline: u64, index: u64) -> GroupPosition {
     GroupPosition {
         index,
-        term: timeline << 32,
+        term: first_term(timeline),
         time_ms: 0,
     }
 }
@@ -141,6 +165,14 @@ impl Timelines<'_> {
         timeline: u64,
         read: FileReader<'_>,
     ) -> Result<Fork, BackupError> {
+        if follows_rollback(timeline) {
+            let own = self.positions().filter(|at| at.timeline() == timeline);
+            let times = own.map(|at| at.time_ms).filter(|ms| *ms > parent.time_ms);
+            return Ok(Fork {
+                shared: None,
+                begin_ms: times.min().unwrap_or(i64::MAX),
+            });
+        }
         let read = |file: Option<LogFile>| match file.map(read).transpose() {
             Err(error) if error.is_damage() => Ok(Vec::new()),
             read => read.map(Option::unwrap_or_default),

@@ -113,7 +113,6 @@ impl BackupWriter {
                     .to_owned(),
             });
         }
-        repository.check_not_diverged()?;
         let names = secrets.object_names(recipients);
         repository.format.add_keys(recipients, &names);
         let text = repository.format.to_text(secrets);

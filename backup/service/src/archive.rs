@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures::future::join_all;
-use mailrook_backup::{BackupError, RepositoryId};
+use mailrook_backup::{BackupWriter, RepositoryId};
 use mailrook_types::{NodeId, ShardId, Timestamp};
 use tokio::task::spawn_blocking;
 use tracing::warn;
@@ -18,6 +18,8 @@ use super::{
     job::BackupJob,
     replicas::{BackedUpGroup, Replicas},
     rollback_guard::RollbackGuard,
+    rollback_record::RollbackStage,
+    rollback_recovery::RollbackRecovery,
     snapshot::own_first,
     worker::{ArchivedLog, GapCause},
 };
@@ -54,8 +56,8 @@ pub struct ArchiveState {
     repository: Option<RepositoryId>,
     /// Index of the last archived log entry of each Raft group.
     archived: BTreeMap<ShardId, u64>,
-    /// Timeline to which each of these indexes refers.
-    timelines: BTreeMap<ShardId, u64>,
+    /// Timeline and leader to which each of these indexes refers.
+    timelines: BTreeMap<ShardId, (u64, NodeId)>,
     /// The archived indexes as last recorded in the repository, and the time of that record.
     recorded: Option<(BTreeMap<ShardId, u64>, Instant)>,
     /// Time at which the generation was last raised.
@@ -69,30 +71,73 @@ pub struct ArchiveState {
     pub problem: Option<String>,
     /// True if that reason is a rollback of the cluster's data.
     pub is_diverged: bool,
+    /// Time at which backups resumed after the last rollback, in Unix milliseconds.
+    resumed_ms: Option<i64>,
+    /// Ends of the histories that rollbacks have abandoned, until they are dismissed.
+    pub abandoned_ms: Vec<i64>,
+    recovery: RollbackRecovery,
 }
 
 impl ArchiveState {
-    /// Archives the entries committed since the last round.
-    pub async fn advance(&mut self, workers: &BackupWorkers, replicas: &Replicas, job: &BackupJob) {
+    /// Archives the entries committed since the last round, or continues the recovery from a
+    /// rollback. `started` is the start time of this process.
+    pub async fn advance(
+        &mut self,
+        workers: &BackupWorkers,
+        replicas: &Replicas,
+        job: &BackupJob,
+        started: Timestamp,
+    ) {
+        let mut result = self.run_round(workers, replicas, job).await;
+        if result.as_ref().is_err_and(TaskError::is_rollback)
+            && let Ok(mut guard) = RollbackGuard::open_unchecked(workers, replicas, job).await
+            && guard.record.stage == RollbackStage::Detected
+        {
+            let recovered = Box::pin(self.recovery.advance(&mut guard, started)).await;
+            result = match recovered {
+                Ok(()) => {
+                    *self = ArchiveState::default();
+                    self.run_round(workers, replicas, job).await
+                }
+                Err(cause) if cause.is_rollback() => Err(cause),
+                Err(cause) => Err(TaskError::RolledBack(format!(
+                    "backups cannot resume yet: {cause}"
+                ))),
+            };
+        }
+        self.is_diverged = result.as_ref().is_err_and(TaskError::is_rollback);
+        self.problem = result.err().map(|problem| problem.to_string());
+    }
+
+    /// True if the present cannot be restored from the last snapshot, taken at `last_ms`.
+    pub fn needs_snapshot(&self, last_ms: Option<i64>) -> bool {
+        // A time in the future comes from a wrong clock, and no snapshot would pass it.
+        let resumed_ms = self.resumed_ms.filter(|ms| *ms <= Timestamp::now().0);
+        !self.gaps.is_empty() || resumed_ms > last_ms
+    }
+
+    async fn run_round(
+        &mut self,
+        workers: &BackupWorkers,
+        replicas: &Replicas,
+        job: &BackupJob,
+    ) -> Result<(), TaskError> {
         let begun = Timestamp::now();
-        let round = async {
-            let guard = RollbackGuard::open(workers, replicas, job).await?;
-            self.follow_repository(&guard).await?;
-            self.archive_all(workers, replicas, job, &guard).await?;
-            self.record_end(workers, job, begun).await
-        };
-        let result = round.await;
-        self.is_diverged = matches!(
-            result,
-            Err(TaskError::Repository(BackupError::Diverged { .. }))
-        );
-        self.problem = match result {
-            Ok(()) => {
-                self.until = Some(begun);
-                None
-            }
-            Err(problem) => Some(problem.to_string()),
-        };
+        let mut guard = RollbackGuard::open_unchecked(workers, replicas, job).await?;
+        self.follow_repository(&guard).await?;
+        guard.check_stage()?;
+        Box::pin(self.recovery.answer_claim(&mut guard)).await?;
+        if let RollbackStage::Resumed(time_ms) = guard.record.stage
+            && (self.resumed_ms != Some(time_ms) || !self.abandoned_ms.is_empty())
+        {
+            self.abandoned_ms = guard.with_writer(BackupWriter::abandoned_ends).await?;
+            self.resumed_ms = Some(time_ms);
+        }
+        self.archive_all(workers, replicas, job, &guard).await?;
+        self.record_end(workers, job, begun).await?;
+        self.until = Some(begun);
+        self.recovery.note_archived(begun);
+        Ok(())
     }
 
     /// Resets the state if the target now holds a different repository, for example after a disk
@@ -160,8 +205,10 @@ impl ArchiveState {
                 .retain(|shard, _| groups.iter().any(|group| group.shard == *shard));
         }
         for group in &groups {
-            // A shard can be recovered on another node while this one keeps running.
-            if self.timelines.insert(group.shard, group.timeline) != Some(group.timeline) {
+            // A shard can be recovered on another node while this one keeps running. Two recoveries
+            // from different replicas get the same timeline, but not the same leader.
+            let current = (group.timeline, group.leader);
+            if self.timelines.insert(group.shard, current) != Some(current) {
                 self.archived.remove(&group.shard);
             }
         }
@@ -211,8 +258,8 @@ impl ArchiveState {
             return;
         };
         let gap = if log.cause == Some(GapCause::Recovery) {
-            warn!(%shard, "the shard was recovered; its backup continues on a new timeline, and a new snapshot starts now");
-            format!("shard {shard} was recovered, and has no snapshot on its new timeline yet")
+            warn!(%shard, "the shard was recovered or rolled back; its backup continues on a new timeline, and a new snapshot starts now");
+            format!("shard {shard} has no snapshot on its new timeline yet")
         } else {
             warn!(%shard, first, last, "part of the Raft log was purged before it could be archived, so that period cannot \
              be restored. A new snapshot starts now and closes the gap");

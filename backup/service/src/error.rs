@@ -86,6 +86,15 @@ pub enum TaskError {
          replaced, or else set backup.to to a new directory or prefix"
     )]
     Superseded(String),
+    /// The repository at this location belongs to another copy of the cluster.
+    #[error(
+        "another copy of this server was found writing to {0}: stop this clone, or set its \
+         backup.to to a new directory or prefix"
+    )]
+    Cloned(String),
+    /// The cluster was rolled back, and has not started its new timeline, for this reason.
+    #[error("the server's data was rolled back; {0}")]
+    RolledBack(String),
     /// The read was cancelled, or the coordinator stopped polling it.
     #[error("the read was cancelled")]
     Cancelled,
@@ -98,11 +107,14 @@ pub enum TaskError {
 }
 
 impl TaskError {
-    /// True if the cluster's data is older than the repository's, so that retries cannot succeed.
+    /// True if the cluster's data does not continue the history in the repository.
     pub fn is_rollback(&self) -> bool {
         matches!(
             self,
-            TaskError::Repository(BackupError::Diverged { .. }) | TaskError::Superseded(_)
+            TaskError::Repository(BackupError::Diverged { .. })
+                | TaskError::Superseded(_)
+                | TaskError::Cloned(_)
+                | TaskError::RolledBack(_)
         )
     }
 }

@@ -3,7 +3,7 @@
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
-use mailrook_backup::Generation;
+use mailrook_backup::{Generation, recovery_count};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     shared_state::{Codec, Setting},
@@ -33,10 +33,11 @@ impl GenerationCounter<'_> {
     pub async fn compare(&self, stored: Generation) -> Result<Continuity, ServiceError> {
         let numbers = NUMBERS.get(self.directory).await?.unwrap_or_default();
         let number = numbers.get(&self.repository).copied().unwrap_or(0);
+        let lacks_recovery = recovery_count(stored.timeline) > recovery_count(self.timeline);
         Ok(match stored.timeline.cmp(&self.timeline) {
-            Ordering::Greater => Continuity::Superseded,
-            Ordering::Equal if stored.number > number => Continuity::Diverged,
-            Ordering::Equal | Ordering::Less => Continuity::Continuous,
+            Ordering::Greater if lacks_recovery => Continuity::Superseded,
+            Ordering::Equal | Ordering::Greater if stored.number > number => Continuity::Diverged,
+            _ => Continuity::Continuous,
         })
     }
 
@@ -66,9 +67,9 @@ mod tests {
     #[tokio::test]
     async fn generation_shows_a_rollback_without_the_log() {
         let store = MemoryCluster::new();
-        let counter = |repository: &str, timeline| GenerationCounter {
+        let counter = |repository: &str, recoveries: u64| GenerationCounter {
             directory: &store,
-            timeline,
+            timeline: mailrook_backup::timeline_of(recoveries << 32),
             repository: repository.to_owned(),
         };
         let own = counter("a", 1);

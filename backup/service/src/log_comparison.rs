@@ -5,7 +5,7 @@
 
 use std::{cmp::Ordering, sync::Arc};
 
-use mailrook_backup::{GroupPosition, timeline_of};
+use mailrook_backup::{GroupPosition, recovery_count, timeline_of};
 use mailrook_cluster::{CommittedEntries, Node};
 use mailrook_types::ShardId;
 use serde::{Deserialize, Serialize};
@@ -22,13 +22,22 @@ pub struct BackupEnd {
     pub snapshot: Option<GroupPosition>,
 }
 
+impl BackupEnd {
+    /// Latest timeline; `None` if the group is not backed up.
+    pub fn timeline(self) -> Option<u64> {
+        let [archive, snapshot] =
+            [self.archive, self.snapshot].map(|end| end.map(GroupPosition::timeline));
+        archive.max(snapshot)
+    }
+}
+
 /// Relation of the cluster's history to the one in a repository, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Continuity {
     /// Nothing in the repository contradicts the cluster's history.
     Continuous,
-    /// The repository is on a later timeline, which a recovered node may still be writing.
+    /// The repository has a later quorum recovery, whose node may still be writing.
     Superseded,
     /// The repository has changes that the cluster has lost.
     Diverged,
@@ -77,12 +86,13 @@ impl<F: Fn(u64) -> Result<CommittedEntries, TaskError>> LeaderLog<F> {
         let Some(position) = position.filter(|position| position.index > 0) else {
             return Ok(Continuity::Continuous);
         };
+        let lacks_recovery = recovery_count(position.timeline()) > recovery_count(self.timeline);
         Ok(match position.timeline().cmp(&self.timeline) {
-            // Restores can tell the timelines of a quorum recovery apart.
+            // Restores can tell timelines apart.
             Ordering::Less => Continuity::Continuous,
             Ordering::Equal if self.may_contain(position, time_ms)? => Continuity::Continuous,
             // Nodes that were given up as lost can return, and form their old quorum.
-            Ordering::Greater if !self.is_only_replica => Continuity::Superseded,
+            Ordering::Greater if lacks_recovery && !self.is_only_replica => Continuity::Superseded,
             Ordering::Equal | Ordering::Greater => Continuity::Diverged,
         })
     }
@@ -124,7 +134,7 @@ mod tests {
             command: (index != 15).then(|| "command".into()),
         };
         LeaderLog {
-            timeline: 1,
+            timeline: timeline_of(TERM),
             last_index: 21,
             is_only_replica: false,
             read_after: move |after: u64| {
@@ -160,6 +170,8 @@ mod tests {
     fn archive_that_is_ahead_or_differs_has_diverged() {
         for end in [
             archived(22, TERM, 22),
+            // The timeline of an earlier rollback to the same copy.
+            archived(18, TERM + mailrook_backup::first_term(1), 18),
             archived(18, TERM - 1, 18),
             archived(18, TERM, 17),
         ] {

@@ -12,6 +12,7 @@ use super::{
     error::ServiceError,
     job::BackupJob,
     log_comparison::{BackupEnd, Continuity},
+    rollback_step::RollbackStep,
     worker::{ArchivedLog, GroupProgress},
 };
 
@@ -45,6 +46,9 @@ pub enum BackupRequest {
     /// Compares a group's backup with its log. Only the group's leader answers.
     #[serde(rename = "backup-compare")]
     Compare { shard: u32, end: BackupEnd },
+    /// Runs a step of the recovery from a rollback. Only the group's leader answers.
+    #[serde(rename = "backup-rollback")]
+    Rollback { shard: u32, step: RollbackStep },
     /// Discards the state of a snapshot run.
     #[serde(rename = "backup-end")]
     End { run: String },
@@ -74,6 +78,7 @@ pub enum BackupResponse {
     Group(GroupProgress),
     Log(ArchivedLog),
     Compared(Continuity),
+    SkipCount(u32),
     Done,
     /// State of a snapshot run; `None` if the node does not know the run.
     Run(Option<Box<BackupRun>>),
@@ -106,6 +111,12 @@ calls! {
         BackupResponse::Compared(continuity) => continuity,
     }
 
+    /// Runs a step of the recovery from a rollback, and returns the group's earlier skip count.
+    pub fn run_rollback_step(shard: ShardId, step: RollbackStep) -> u32 {
+        BackupRequest::Rollback { shard: shard.0, step };
+        BackupResponse::SkipCount(count) => count,
+    }
+
     /// Discards the state of a snapshot run.
     pub fn end_run(run: &str) -> () {
         BackupRequest::End { run: run.to_owned() };
@@ -134,7 +145,7 @@ calls! {
 impl BackupRequest {
     fn timeout(&self) -> Duration {
         match self {
-            BackupRequest::Log { .. } => ARCHIVE_TIMEOUT,
+            BackupRequest::Log { .. } | BackupRequest::Rollback { .. } => ARCHIVE_TIMEOUT,
             _ => REQUEST_TIMEOUT,
         }
     }
@@ -186,6 +197,7 @@ mod tests {
         for sent in [
             json!({ "ask": "backup-group", "order": job, "run": "1-a", "shard": 1 }),
             json!({ "ask": "backup-log", "order": job, "shard": 1, "after": 2, "until": 3 }),
+            json!({ "ask": "backup-rollback", "shard": 1, "step": { "leave-timeline": 2 } }),
         ] {
             let request: BackupRequest = serde_json::from_value(sent.clone()).unwrap();
             assert_eq!(serde_json::to_value(request).unwrap(), sent);

@@ -1,12 +1,13 @@
 //! Detection of a rollback of the data directory, before the coordinator changes a repository.
 //!
 //! A rolled-back cluster reuses log indexes on the same timeline. Its archive would skip the new
-//! entries, and later splice both histories. The repository is therefore closed to writers.
+//! entries, and later splice both histories. It therefore writes nothing until it has
+//! [a new timeline](crate::rollback_recovery).
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use mailrook_backup::{BackupError, BackupWriter, RepositoryId};
-use mailrook_types::{NodeId, ShardId};
+use mailrook_types::{NodeId, ShardId, Timestamp};
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
@@ -18,6 +19,7 @@ use crate::{
     log_comparison::{BackupEnd, Continuity, compare_on_leader},
     peers,
     replicas::{BackedUpGroup, Replicas},
+    rollback_record::{RollbackRecord, RollbackStage},
 };
 
 /// Delay before a comparison is repeated; long enough for a transfer of leadership.
@@ -26,27 +28,74 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Checks that the cluster continues the history in a repository. Each check fails with an error
 /// that [is a rollback](TaskError::is_rollback) if it does not, and with another if that is unknown.
 pub struct RollbackGuard<'a> {
-    replicas: &'a Replicas,
+    pub replicas: &'a Replicas,
+    /// Last rollback, as of the time at which the guard was opened.
+    pub record: RollbackRecord,
     job: &'a BackupJob,
     writer: Arc<BackupWriter>,
 }
 
 impl<'a> RollbackGuard<'a> {
-    /// Opens the job's repository, and checks that it is not marked as diverged.
+    /// Opens the job's repository, and checks that no known rollback forbids writing to it.
     pub async fn open(
+        workers: &BackupWorkers,
+        replicas: &'a Replicas,
+        job: &'a BackupJob,
+    ) -> Result<RollbackGuard<'a>, TaskError> {
+        let guard = RollbackGuard::open_unchecked(workers, replicas, job).await?;
+        guard.check_stage()?;
+        Ok(guard)
+    }
+
+    /// Opens the job's repository, even after a rollback.
+    pub async fn open_unchecked(
         workers: &BackupWorkers,
         replicas: &'a Replicas,
         job: &'a BackupJob,
     ) -> Result<RollbackGuard<'a>, TaskError> {
         let (worker, opened) = (Arc::clone(&workers.own), job.clone());
         let writer = spawn_blocking(move || worker.archive(&opened)).await??;
-        let guard = RollbackGuard {
+        let repository = writer.repository().to_string();
+        let record = RollbackRecord::read(&replicas.directory, &repository).await?;
+        Ok(RollbackGuard {
             replicas,
+            record,
             job,
             writer,
-        };
-        guard.with_writer(BackupWriter::check_not_diverged).await?;
-        Ok(guard)
+        })
+    }
+
+    /// Checks the record of the last rollback.
+    pub fn check_stage(&self) -> Result<(), TaskError> {
+        let target = self.job.to.clone();
+        match self.record.stage {
+            RollbackStage::Absent | RollbackStage::Resumed(_) => Ok(()),
+            RollbackStage::Detected => Err(BackupError::Diverged { target }.into()),
+            RollbackStage::Cloned => Err(TaskError::Cloned(target)),
+        }
+    }
+
+    /// Changes the record of the last rollback. Fails if another task has changed it.
+    pub async fn update_record(
+        &mut self,
+        change: impl FnOnce(&mut RollbackRecord),
+    ) -> Result<(), TaskError> {
+        let mut next = self.record.clone();
+        change(&mut next);
+        self.store_record(&next).await?;
+        self.record = next;
+        Ok(())
+    }
+
+    /// Last positions of a group in the repository. Lists the group's whole archive.
+    pub async fn backup_end(&self, shard: ShardId) -> Result<BackupEnd, TaskError> {
+        let end = self.with_writer(move |writer| {
+            Ok(BackupEnd {
+                archive: writer.archived_to(shard.0)?,
+                snapshot: writer.snapshot_position(shard.0)?,
+            })
+        });
+        end.await
     }
 
     /// Id of the repository.
@@ -76,13 +125,7 @@ impl<'a> RollbackGuard<'a> {
     /// group's whole archive.
     pub async fn check_log(&self, group: &BackedUpGroup) -> Result<(), TaskError> {
         let shard = group.shard;
-        let end = self.with_writer(move |writer| {
-            Ok(BackupEnd {
-                archive: writer.archived_to(shard.0)?,
-                snapshot: writer.snapshot_position(shard.0)?,
-            })
-        });
-        let end = end.await?;
+        let end = self.backup_end(shard).await?;
         if end == BackupEnd::default() {
             return Ok(());
         }
@@ -101,7 +144,23 @@ impl<'a> RollbackGuard<'a> {
             return Ok(());
         };
         let counter = self.counter(groups)?;
-        self.enforce(counter.compare(stored).await?).await
+        self.enforce(counter.compare(stored).await?).await?;
+        // A quorum recovery of a copy from before the last rollback has skipped too few UIDs.
+        if stored.timeline != counter.timeline {
+            let counts = self.with_writer(BackupWriter::skip_counts).await?;
+            if counts.current > self.record.skips {
+                return self.enforce(Continuity::Diverged).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the repository's mark of divergence, if it has one. All checks must have just passed.
+    pub async fn clear_mark(&self) -> Result<(), TaskError> {
+        if self.with_writer(BackupWriter::is_diverged).await? {
+            self.with_writer(BackupWriter::clear_diverged).await?;
+        }
+        Ok(())
     }
 
     /// Raises the generation, which must have just been checked. A failure is only logged, because
@@ -143,14 +202,33 @@ impl<'a> RollbackGuard<'a> {
     }
 
     async fn enforce(&self, continuity: Continuity) -> Result<(), TaskError> {
-        match continuity {
-            Continuity::Continuous => Ok(()),
-            Continuity::Superseded => Err(TaskError::Superseded(self.job.to.clone())),
-            Continuity::Diverged => self.with_writer(|writer| Err(writer.mark_diverged())).await,
+        if continuity == Continuity::Continuous {
+            return Ok(());
         }
+        let diverged = self
+            .with_writer(|writer| Ok(writer.mark_diverged()))
+            .await?;
+        if continuity == Continuity::Superseded {
+            return Err(TaskError::Superseded(self.job.to.clone()));
+        }
+        let detected = RollbackRecord {
+            stage: RollbackStage::Detected,
+            detected_ms: Timestamp::now().0,
+            ..RollbackRecord::default()
+        };
+        if let Err(error) = self.store_record(&detected).await {
+            warn!(%error, "cannot record the rollback; will retry");
+        }
+        Err(diverged.into())
     }
 
-    async fn with_writer<T: Send + 'static>(
+    async fn store_record(&self, next: &RollbackRecord) -> Result<(), TaskError> {
+        let (directory, repository) = (&self.replicas.directory, self.repository().to_string());
+        Ok(self.record.replace(directory, &repository, next).await?)
+    }
+
+    /// Runs a blocking call on the repository.
+    pub async fn with_writer<T: Send + 'static>(
         &self,
         call: impl FnOnce(&BackupWriter) -> Result<T, BackupError> + Send + 'static,
     ) -> Result<T, TaskError> {

@@ -68,6 +68,8 @@ pub struct BackupService {
     cluster: u128,
     /// Name of this node.
     name: String,
+    /// Start time of this process.
+    started: Timestamp,
     config: RwLock<BackupConfig>,
     /// Snapshot runs started on this node, oldest first.
     runs: Mutex<Vec<Arc<RunState>>>,
@@ -118,6 +120,7 @@ impl BackupService {
             cluster: node.cluster_id(),
             replicas,
             name,
+            started: Timestamp::now(),
             config: RwLock::new(config),
             runs: Mutex::default(),
             archive: Mutex::default(),
@@ -229,6 +232,10 @@ impl BackupService {
             if timer.try_begin() {
                 self.archive_logs(&job).await;
             }
+            if (self.archive.lock().as_ref()).is_some_and(|archive| archive.is_diverged) {
+                *self.failure.lock() = None;
+                continue;
+            }
             self.begin_maintenance(&config, &job);
             if self.is_snapshot_due(&config, &job) {
                 self.maintenance.lock().note_snapshot_begun();
@@ -296,7 +303,9 @@ impl BackupService {
         let _archiving = self.archiving.lock().await;
         let mut archive = self.archive.lock().clone().unwrap_or_default();
         let before = archive.problem.take();
-        archive.advance(&self.workers, &self.replicas, job).await;
+        archive
+            .advance(&self.workers, &self.replicas, job, self.started)
+            .await;
         match (&archive.problem, &before) {
             (Some(cause), before) if before.as_ref() != Some(cause) => {
                 warn!(cause, "cannot archive the Raft log; will retry");
@@ -322,7 +331,7 @@ impl BackupService {
         let is_changed = records.unapplied_change(&job.to, &job.recipients).is_some();
         let last_ms = records.last.map(|last| last.time_ms);
         let has_gap =
-            (self.archive.lock().as_ref()).is_some_and(|archive| !archive.gaps.is_empty());
+            (self.archive.lock().as_ref()).is_some_and(|archive| archive.needs_snapshot(last_ms));
         is_changed
             || has_gap
             || self.maintenance.lock().is_repair_due()
@@ -420,7 +429,8 @@ impl BackupService {
                     to = job.to,
                     cause, "backup failed; the next attempt reuses the data already stored"
                 );
-                if is_configured {
+                // The archive reports a rollback. No backoff may delay the new timeline's snapshot.
+                if is_configured && !error.is_rollback() {
                     *failure = Some(SnapshotFailure {
                         cause: cause.clone(),
                         count: failure.as_ref().map_or(0, |failure| failure.count) + 1,
@@ -646,6 +656,9 @@ impl BackupService {
             BackupRequest::Compare { shard, end } => {
                 let compared = compare_on_leader(&self.replicas.node, ShardId(shard), end);
                 BackupResponse::Compared(compared.await?)
+            }
+            BackupRequest::Rollback { shard, step } => {
+                BackupResponse::SkipCount(step.run(&self.replicas.node, ShardId(shard)).await?)
             }
             BackupRequest::End { run } => {
                 let own = [self.workers.own_id];

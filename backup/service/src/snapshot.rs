@@ -167,6 +167,10 @@ impl SnapshotMaker<'_> {
         let groups = self.replicas.groups().await?;
         let guard = RollbackGuard::open(self.workers, self.replicas, self.job).await?;
         guard.check_all(&groups).await?;
+        if !self.has_archive {
+            // No archiving round removes the mark that a clone has left here.
+            guard.clear_mark().await?;
+        }
         guard.raise_generation(&groups).await;
         self.run.groups.store(
             u32::try_from(groups.len()).unwrap_or(u32::MAX),

@@ -1,5 +1,7 @@
 //! Backups that lose a file, their disk or their key. `MAILROOK_SEED` repeats one damage, `MAILROOK_LONG=1` tries many.
 
+mod rollbacks;
+
 use std::{
     collections::BTreeSet,
     env, fs,
@@ -41,7 +43,10 @@ struct Site {
 impl Site {
     /// Starts a server with some mail, and waits for its first backup.
     fn start() -> Site {
-        let mut machines = Machines::new(2);
+        Site::start_on(Machines::new(2))
+    }
+
+    fn start_on(mut machines: Machines) -> Site {
         machines.start(1);
         let node = &machines.nodes[0];
         node.done(&["domain", "add", "example.test"]);
@@ -373,70 +378,4 @@ fn clean_shutdown_archives_the_latest_mail_to_the_backup() {
     site.add_mail();
     site.machines.nodes[0].stop();
     assert_eq!(site.restore_cluster(), BTreeSet::new());
-}
-
-#[test]
-fn rollback_stops_backups_until_the_repository_is_replaced() {
-    let mut site = Site::start();
-    let [data, old] = ["n1", "old-copy"].map(|name| site.machines.data(name));
-    let start = |site: &mut Site| {
-        site.machines.nodes[0].serve();
-        site.node().until_ready();
-    };
-    site.machines.nodes[0].stop();
-    copy(&data, &old);
-    let kept = site.mail.len();
-    start(&mut site);
-    site.add_mail();
-    site.machines.nodes[0].stop();
-    site.expect_complete(&site.key);
-    let backed_up = site.mail.len();
-    let history = |site: &Site| {
-        ["logs", "snapshots"]
-            .map(|name| BTreeSet::from_iter(files_below(&site.backup().join(name))))
-    };
-    let abandoned = history(&site);
-
-    copy(&old, &data);
-    site.mail.truncate(kept);
-    // The first run has only the logs to compare, as in a repository of an earlier release. In the
-    // second, they have grown past the archive.
-    for evidence in ["removed/generation", "removed/diverged"] {
-        site.machines.nodes[0].stop();
-        fs::remove_file(site.backup().join(evidence)).unwrap();
-        start(&mut site);
-        site.add_mail();
-        until("the rollback in the status", || {
-            let (code, printed, _) = site.node().run(&["status", "--check"]);
-            let is_shown = code == 1 && printed.contains("New mail is not backed up");
-            is_shown.then_some(()).ok_or(printed)
-        });
-    }
-    let sample = [
-        "backup",
-        "verify",
-        "--restore",
-        "9",
-        "--key",
-        &site.key,
-        "--json",
-    ];
-    for command in ["verify", "create", "prune"] {
-        let said = site.node().refused(&["backup", command]);
-        assert!(said.contains("rolled back"), "{said}");
-    }
-    let (code, printed, _) = site.node().run(&sample);
-    assert!(code == 1 && printed.contains("rolled back"), "{printed}");
-    let restored: Value = serde_json::from_str(&printed).unwrap();
-    assert_eq!(restored["messages"], backed_up);
-    assert_eq!(history(&site), abandoned);
-
-    let last = site.status()["last"].clone();
-    let [from, to] = ["backup", "new"].map(|name| format!("to = {:?}", site.machines.data(name)));
-    let config = fs::read_to_string(site.node().config()).unwrap();
-    fs::write(site.node().config(), config.replace(&from, &to)).unwrap();
-    site.node().done(&["reload"]);
-    site.wait_for_snapshot_after(&last);
-    assert_eq!(site.status()["diverged"], false);
-    site.expect_complete(&site.key);
 }

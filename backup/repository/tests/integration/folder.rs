@@ -4,8 +4,9 @@ use std::{fs, ops::ControlFlow, sync::mpsc, thread};
 
 use crate::support::{DAY_MS, Site, State};
 use mailrook_backup::{
-    ArchivedEntry, BackupCatalog, BackupError, BackupReader, BackupTarget, BackupWriter,
-    Generation, GroupPosition, Identity, RepositorySecrets, Retention, SnapshotFacts, VerifyDepth,
+    ArchivedEntry, BackupCatalog, BackupError, BackupReader, BackupTarget, BackupWriter, Claim,
+    Generation, GroupPosition, Identity, RepositorySecrets, Retention, SkipCounts, SnapshotFacts,
+    VerifyDepth,
 };
 
 #[test]
@@ -335,21 +336,27 @@ fn an_old_backup_keeps_the_log_up_to_its_own_time() {
 }
 
 #[test]
-fn diverged_repository_refuses_writers_and_stays_readable() {
+fn diverged_repository_is_reported_until_the_mark_is_cleared() {
     let site = Site::new();
     let (writer, state) = (site.create(), State::random(1, 50));
     let id = site.back_up(&writer, &[(1, &state)], 1_000);
     let catalog = BackupCatalog::open(&site.target).unwrap();
     catalog.check_not_diverged().unwrap();
-    for refused in [
-        Err(writer.mark_diverged()),
-        writer.check_not_diverged(),
-        catalog.check_not_diverged(),
-        site.open().map(drop),
-        site.try_create().map(drop),
-    ] {
+    for refused in [Err(writer.mark_diverged()), catalog.check_not_diverged()] {
         assert!(matches!(refused, Err(BackupError::Diverged { .. })));
     }
+    assert_eq!(writer.claim().unwrap(), None);
+    let claim = Claim {
+        detected_ms: 1,
+        archived_ms: Some((2, 3)),
+    };
+    writer.record_claim(claim).unwrap();
+    drop(writer.mark_diverged());
+    // A clone's mark must not lock out the original.
+    let original = site.open().unwrap();
+    assert_eq!(original.claim().unwrap(), Some(claim));
+    original.clear_diverged().unwrap();
+    catalog.check_not_diverged().unwrap();
     assert_eq!(State::read(&site.reader(), &id, 1), state);
 }
 
@@ -366,4 +373,18 @@ fn damaged_generation_counts_as_absent() {
     assert_eq!(writer.generation().unwrap(), Some(generation));
     fs::write(site.folder().join("removed/generation"), [0xff; 80]).unwrap();
     assert_eq!(writer.generation().unwrap(), None);
+}
+
+#[test]
+fn rollback_records_keep_their_encoding() {
+    let claim = Claim {
+        detected_ms: 1,
+        archived_ms: Some((2, 3)),
+    };
+    assert_eq!(claim.encode(), [0, 2, 1, 4, 6]);
+    let counts = SkipCounts {
+        reserved: 2,
+        current: 1,
+    };
+    assert_eq!(counts.encode(), [0, 2, 1]);
 }

@@ -67,6 +67,12 @@ pub enum BackupCommand {
         after_help = "Examples:\n  mailrook backup browse --key backup.key\n  mailrook backup browse alice@example.org --key backup.key --at \"yesterday 14:00\"\n  mailrook backup browse alice@example.org INBOX --key backup.key"
     )]
     Browse(BrowseArguments),
+    /// End the warning about a rollback, and let the mail that it lost expire
+    #[command(
+        after_help = "Example:\n  mailrook backup dismiss-rollback\n\nRestore the lost mail first, as \
+         `mailrook status` shows. Needs write access to the repository."
+    )]
+    DismissRollback(RepositoryArguments),
 }
 
 /// Arguments that select a backup repository.
@@ -85,7 +91,21 @@ pub fn run_backup(command: BackupCommand, context: &Context) -> Result<(), CliEr
         BackupCommand::List(arguments) => list(&arguments, context),
         BackupCommand::Verify(arguments) => verify::run(&arguments, context),
         BackupCommand::Browse(arguments) => browse::run(&arguments, context),
+        BackupCommand::DismissRollback(arguments) => dismiss_rollback(&arguments, context),
     }
+}
+
+fn dismiss_rollback(arguments: &RepositoryArguments, context: &Context) -> Result<(), CliError> {
+    let repository = open(arguments.from.as_deref(), context)?;
+    let count = repository.dismiss_rollbacks().map_err(refused)?;
+    let text = match count {
+        0 => "There is no rollback to dismiss.",
+        _ => "The abandoned history now expires like any backup. The warning ends within a minute.",
+    };
+    context
+        .output
+        .print(&json!({ "dismissed": count }), || text.to_owned());
+    Ok(())
 }
 
 pub(super) fn refused(error: impl std::fmt::Display) -> CliError {
@@ -229,7 +249,7 @@ fn list(arguments: &RepositoryArguments, context: &Context) -> Result<(), CliErr
         if !abandoned.is_empty() {
             let row = |(shard, end): &(ShardId, String)| vec![end.clone(), shard_name(*shard)];
             let rows: Vec<_> = abandoned.iter().map(row).collect();
-            text += "\nTimelines abandoned by `cluster recover`. To restore the mail that a recovery lost,\n\
+            text += "\nTimelines abandoned by `cluster recover` or a rollback. To restore the lost mail,\n\
                      pass the latest END of its shards to --at:\n";
             text += &table(&["END", "SHARD"], &rows, "");
         }

@@ -103,7 +103,7 @@ pub fn run(arguments: &VerifyArguments, context: &Context) -> Result<(), CliErro
         }
         lines.join("\n")
     });
-    // No further backup will repair a diverged repository.
+    // No backup repairs the repository while it is diverged.
     if let Some(divergence) = divergence {
         return Err(CliError::Refused(divergence));
     }

@@ -3,7 +3,7 @@
 
 use std::{env, fs, mem};
 
-use mailrook_backup::{BackupCatalog, Retention, VerifyDepth, timeline_of};
+use mailrook_backup::{BackupCatalog, Retention, VerifyDepth, first_term, timeline_of};
 use mailrook_store_api::shard::{AccountMoveReply, shard_command, shard_query};
 
 use super::*;
@@ -96,7 +96,8 @@ impl Scenario {
             let done = self.archived.insert(shard, log.len()).unwrap_or(0);
             for entries in log[done..].chunks(per_file) {
                 let entries: Vec<_> = entries.iter().map(archived_entry).collect();
-                self.writer.archive(shard.0, &entries).unwrap();
+                let timeline = timeline_of(self.cluster.groups[&shard].term);
+                self.writer.archive_on(shard.0, timeline, &entries).unwrap();
             }
             ends.insert(shard.0, log.len() as u64);
         }
@@ -124,7 +125,7 @@ impl Scenario {
             false => TestGroup::new(ShardStateMachine),
         };
         let old = mem::replace(group, empty);
-        group.term = (timeline_of(old.term) + 1) << 32;
+        group.term = ((old.term >> 32) + 1) << 32;
         for entry in old.log[..kept].iter().filter(|of| !of.command.is_empty()) {
             group.apply(entry.time_ms, entry.command.to_vec());
         }
@@ -142,6 +143,35 @@ impl Scenario {
         self.replicated.insert(shard, group.log.len());
         let purged = self.below(self.archived[&shard].min(kept) + 1);
         self.archived.insert(shard, purged);
+    }
+
+    /// Loses the first account's unreplicated mail, delivers `unnoticed` messages in the old term, and
+    /// starts a timeline in every shard. Returns the end of the abandoned history.
+    fn roll_back(&mut self, unnoticed: usize) -> i64 {
+        self.archive();
+        let end_ms = self.writer.history_end_ms().unwrap();
+        let shard = self.accounts[0].shard;
+        let group = self.cluster.groups.get_mut(&shard).unwrap();
+        let old = mem::replace(group, TestGroup::new(ShardStateMachine));
+        group.term = old.term;
+        let kept = &old.log[..self.replicated[&shard]];
+        for entry in kept {
+            group.apply(entry.time_ms, entry.command.to_vec());
+        }
+        group.log = kept.to_vec();
+        for number in 0..unnoticed {
+            let subject = format!("unnoticed {number}");
+            self.cluster.deliver(&self.accounts[0], &subject);
+        }
+        for shard in [ONE, TWO] {
+            let group = self.cluster.groups.get_mut(&shard).unwrap();
+            group.term = first_term(timeline_of(group.term) + 1);
+            self.cluster.shard(shard, &ShardCommand::SkipNumbers);
+            self.archived.insert(shard, 0);
+        }
+        self.writer.hold_abandoned(end_ms).unwrap();
+        self.snapshot();
+        end_ms
     }
 
     fn token(&self) -> MoveFencingToken {
@@ -386,4 +416,33 @@ fn timelines_are_not_spliced_if_the_fork_is_missing() {
         Ok((counts.sum::<usize>(), state.replay.problems.len()))
     });
     assert_eq!(salvaged.unwrap(), (7, 1));
+}
+
+#[test]
+fn both_histories_restore_after_each_rollback() {
+    // The log ends before, at and after the end of the archive.
+    for unnoticed in [0_usize, 3, 25] {
+        let mut scenario = Scenario::new(unnoticed as u64);
+        for _ in 0..2 {
+            (0..3).for_each(|_| scenario.deliver(0));
+            scenario.roll_back(unnoticed);
+        }
+        scenario.deliver(0);
+        scenario.archive();
+        scenario.check_restores(0);
+    }
+}
+
+#[test]
+fn abandoned_history_is_pruned_only_after_its_dismissal() {
+    let mut scenario = Scenario::new(0);
+    scenario.deliver(0);
+    let end_ms = scenario.roll_back(1);
+    let now_ms = scenario.cluster.time_ms;
+    let prune = || scenario.writer.prune(&NEWEST_ONLY, now_ms).unwrap();
+    assert_eq!(prune().snapshots, 0);
+    scenario.check_restores(end_ms);
+    let catalog = BackupCatalog::open(&scenario.target).unwrap();
+    assert_eq!(catalog.dismiss_rollbacks().unwrap(), 1);
+    assert_eq!(prune().snapshots, 1);
 }

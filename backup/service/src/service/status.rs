@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use mailrook_admin_api::BackupStatus;
+use mailrook_backup::exact_time;
 use mailrook_metrics::MetricsPage;
 use mailrook_types::Timestamp;
 
@@ -107,6 +108,7 @@ impl BackupService {
             troubles,
             probed: false,
             diverged: archive.is_diverged,
+            abandoned: archive.abandoned_ms.into_iter().map(exact_time).collect(),
             to,
         }
     }

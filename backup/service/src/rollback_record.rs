@@ -1,0 +1,101 @@
+//! Progress of the recovery from a rollback. It is in the account directory, so that it outlasts
+//! both the coordinator and the log entries that showed the rollback.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mailrook_store_api::{
+    AccountDirectory, StoreError,
+    shared_state::{Codec, Setting},
+};
+use serde::{Deserialize, Serialize};
+
+use crate::error::ServiceError;
+
+/// Records by repository id.
+const RECORDS: Setting<BTreeMap<String, RollbackRecord>> =
+    Setting::new("backup-rollbacks", Codec::JSON);
+
+/// Last rollback that one repository has shown.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RollbackRecord {
+    pub stage: RollbackStage,
+    /// Time of the detection, in Unix milliseconds.
+    pub detected_ms: i64,
+    /// Skip count that every shard must reach; 0 until it is chosen.
+    pub skips: u32,
+    /// Log time after which UIDs may have been reused.
+    pub since_ms: i64,
+    /// Groups that have skipped their numbers.
+    pub skipped: BTreeSet<u32>,
+}
+
+/// Stage of the recovery from a rollback.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RollbackStage {
+    /// No rollback was ever detected.
+    #[default]
+    Absent,
+    /// Backups wait for a new timeline.
+    Detected,
+    /// The new timeline began at this time, in Unix milliseconds.
+    Resumed(i64),
+    /// Another copy of the cluster uses the repository. This stage is final.
+    Cloned,
+}
+
+impl RollbackRecord {
+    /// Reads the record for a repository id.
+    pub async fn read(
+        directory: &dyn AccountDirectory,
+        repository: &str,
+    ) -> Result<RollbackRecord, ServiceError> {
+        let mut records = RECORDS.get(directory).await?.unwrap_or_default();
+        Ok(records.remove(repository).unwrap_or_default())
+    }
+
+    /// Replaces this record with `next`.
+    ///
+    /// # Errors
+    /// Fails if the stored record has changed, which stops a deposed coordinator.
+    pub async fn replace(
+        &self,
+        directory: &dyn AccountDirectory,
+        repository: &str,
+        next: &RollbackRecord,
+    ) -> Result<(), ServiceError> {
+        let replace = |records: Option<BTreeMap<String, RollbackRecord>>| {
+            let mut records = records.unwrap_or_default();
+            let stored = records
+                .insert(repository.to_owned(), next.clone())
+                .unwrap_or_default();
+            match stored == *self || stored == *next {
+                true => Ok(Some(records)),
+                false => Err(StoreError::Unavailable(
+                    "the record of the rollback has just changed".into(),
+                )),
+            }
+        };
+        RECORDS.update(directory, replace).await?;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mailrook_store_memory::MemoryCluster;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn deposed_coordinator_cannot_change_the_record() {
+        let stored =
+            r#"{"stage":{"resumed":4},"detected_ms":3,"skips":1,"since_ms":2,"skipped":[0]}"#;
+        let resumed: RollbackRecord = serde_json::from_str(stored).unwrap();
+        let (store, old) = (MemoryCluster::new(), RollbackRecord::default());
+        old.replace(&store, "a", &resumed).await.unwrap();
+        assert!(old.replace(&store, "a", &old).await.is_err());
+        assert_eq!(RollbackRecord::read(&store, "a").await.unwrap(), resumed);
+        assert_eq!(RollbackRecord::read(&store, "b").await.unwrap(), old);
+    }
+}

@@ -1,0 +1,281 @@
+//! Recovery from a rollback, on the coordinator of the configured repository.
+//!
+//! Numbers are skipped at once, which harms nobody. But a rolled-back cluster looks like a clone of
+//! one that still runs, so it starts its timeline only if its [`Claim`] meets no objection.
+
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use mailrook_backup::{BackupWriter, Claim, SkipCounts, recovery_count};
+use mailrook_store_api::Mailstore;
+use mailrook_types::{Feature, FeatureDisabled, ShardId, Timestamp};
+use tracing::warn;
+
+use crate::{
+    error::{ServiceError, TaskError},
+    peers,
+    replicas::{BackedUpGroup, Replicas},
+    rollback_guard::RollbackGuard,
+    rollback_record::{RollbackRecord, RollbackStage},
+    rollback_step::RollbackStep,
+};
+
+/// Time for which a claim must stand: over two archiving rounds of the original.
+const OBJECTION_PERIOD: Duration = Duration::from_secs(40);
+
+/// Time for which a claimant counts as the repository's writer after its last archiving round.
+const WRITER_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// This coordinator's part in a recovery. A new coordinator claims again.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RollbackRecovery {
+    /// First and last time at which this coordinator has archived, in Unix milliseconds.
+    archived_ms: Option<(i64, i64)>,
+    /// Time of its claim, and the end of the repository's history at that time.
+    claimed: Option<(Instant, i64)>,
+}
+
+impl RollbackRecovery {
+    /// Records a successful archiving round.
+    pub fn note_archived(&mut self, time: Timestamp) {
+        let first_ms = self.archived_ms.map_or(time.0, |(first_ms, _)| first_ms);
+        self.archived_ms = Some((first_ms, time.0));
+        self.claimed = None;
+    }
+
+    /// Objects to a clone's claim, if there is one and this cluster continues the history.
+    pub async fn answer_claim(&self, guard: &mut RollbackGuard<'_>) -> Result<(), TaskError> {
+        if !guard.with_writer(BackupWriter::is_diverged).await? {
+            return Ok(());
+        }
+        let groups = guard.replicas.each_group().await?;
+        let groups = Vec::from_iter(groups.into_iter().flatten());
+        guard.check_all(&groups).await?;
+        let claim = guard.with_writer(BackupWriter::claim).await?;
+        if let Some(claim) = claim.filter(|claim| claim.detected_ms != guard.record.detected_ms) {
+            if self.yields_to(claim, Timestamp::now()) {
+                return yield_repository(guard).await;
+            }
+            warn!("another copy of this server is running, and was refused the backup repository");
+        }
+        guard.with_writer(BackupWriter::clear_diverged).await
+    }
+
+    /// Continues the recovery from a detected rollback, and succeeds once backups can resume.
+    /// `started` is the start time of this process.
+    pub async fn advance(
+        &mut self,
+        guard: &mut RollbackGuard<'_>,
+        started: Timestamp,
+    ) -> Result<(), TaskError> {
+        let end_ms = guard.with_writer(BackupWriter::history_end_ms).await?;
+        let is_uncontested = self.claim(guard, end_ms).await?;
+        let is_enabled =
+            Mailstore::has_feature(&guard.replicas.directory, Feature::Rollbacks).await;
+        if !is_enabled.map_err(ServiceError::from)? {
+            return Err(TaskError::RolledBack(
+                FeatureDisabled(Feature::Rollbacks).to_string(),
+            ));
+        }
+        // The clock of a VM that is reverted with its memory can be behind the abandoned history.
+        let since_ms = end_ms.min(self.archived_ms.map_or(started.0, |(_, last_ms)| last_ms));
+        let groups = guard.replicas.groups().await?;
+        choose_skips(guard, &groups, since_ms).await?;
+        skip_numbers(guard, &groups).await?;
+        if !is_uncontested {
+            let text = "backups resume within a minute, unless the original is still running";
+            return Err(TaskError::RolledBack(text.to_owned()));
+        }
+        start_timeline(guard, &groups, end_ms).await
+    }
+
+    /// Claims the repository. Returns true once the claim has stood for long enough.
+    async fn claim(
+        &mut self,
+        guard: &mut RollbackGuard<'_>,
+        end_ms: i64,
+    ) -> Result<bool, TaskError> {
+        let own = Claim {
+            detected_ms: guard.record.detected_ms,
+            archived_ms: self.archived_ms,
+        };
+        let stored = guard.with_writer(BackupWriter::claim).await?;
+        let is_lost = match stored {
+            Some(other) => {
+                other.detected_ms != own.detected_ms && self.yields_to(other, Timestamp::now())
+            }
+            None => self.claimed.is_some() && !guard.with_writer(BackupWriter::is_diverged).await?,
+        };
+        if is_lost {
+            yield_repository(guard).await?;
+        }
+        // An original of an earlier release does not object, but its history grows.
+        if let Some((at, claimed_end_ms)) = self.claimed
+            && stored == Some(own)
+            && claimed_end_ms == end_ms
+        {
+            return Ok(at.elapsed() >= OBJECTION_PERIOD);
+        }
+        guard
+            .with_writer(move |writer| writer.record_claim(own))
+            .await?;
+        self.claimed = Some((Instant::now(), end_ms));
+        Ok(false)
+    }
+
+    /// True if the claimant was the repository's writer before this process, and until just now. The
+    /// clone of an idle server can write first, and make the original look rolled back.
+    fn yields_to(&self, claim: Claim, now: Timestamp) -> bool {
+        claim.archived_ms.is_some_and(|(first_ms, last_ms)| {
+            now.distance(Timestamp(last_ms)) < WRITER_TIMEOUT
+                && self.archived_ms.is_none_or(|(own_ms, _)| first_ms < own_ms)
+        })
+    }
+}
+
+/// Records that this cluster is a clone, and fails with that error.
+async fn yield_repository(guard: &mut RollbackGuard<'_>) -> Result<(), TaskError> {
+    guard
+        .update_record(|record| record.stage = RollbackStage::Cloned)
+        .await?;
+    guard.check_stage()
+}
+
+/// Chooses a skip count that no other history has reached, unless the record has one.
+async fn choose_skips(
+    guard: &mut RollbackGuard<'_>,
+    groups: &[BackedUpGroup],
+    since_ms: i64,
+) -> Result<(), TaskError> {
+    let counts = guard.with_writer(BackupWriter::skip_counts).await?;
+    if guard.record.skips > counts.current {
+        return Ok(());
+    }
+    let mut reserved = counts.reserved;
+    for group in groups {
+        let own = run_step(guard.replicas, group, RollbackStep::CountSkips).await?;
+        // Each quorum recovery in the abandoned history has skipped too.
+        let abandoned = guard.backup_end(group.shard).await?.timeline().unwrap_or(0);
+        let lost = recovery_count(abandoned).saturating_sub(recovery_count(group.timeline));
+        reserved = reserved.max(own.max(counts.reserved) + lost as u32 + 1);
+    }
+    let counts = SkipCounts { reserved, ..counts };
+    guard
+        .with_writer(move |writer| writer.record_skip_counts(counts))
+        .await?;
+    let choose = move |record: &mut RollbackRecord| {
+        record.skips = reserved;
+        record.since_ms = since_ms;
+        record.skipped.clear();
+    };
+    guard.update_record(choose).await
+}
+
+/// Skips the numbers of each group that has not done so.
+async fn skip_numbers(
+    guard: &mut RollbackGuard<'_>,
+    groups: &[BackedUpGroup],
+) -> Result<(), TaskError> {
+    let RollbackRecord {
+        skips,
+        since_ms,
+        mut skipped,
+        ..
+    } = guard.record.clone();
+    let (mut shards, mut steps) = (Vec::new(), Vec::new());
+    for group in groups {
+        if !skipped.contains(&group.shard.0) {
+            shards.push(group.shard.0);
+            steps.push(run_step(
+                guard.replicas,
+                group,
+                RollbackStep::Skip { skips, since_ms },
+            ));
+        }
+    }
+    let results = join_all(steps).await;
+    for (shard, result) in shards.into_iter().zip(&results) {
+        if result.is_ok() {
+            skipped.insert(shard);
+        }
+    }
+    guard
+        .update_record(move |record| record.skipped = skipped)
+        .await?;
+    results.into_iter().try_for_each(|result| result.map(drop))
+}
+
+/// Moves every backed-up group to a new timeline.
+async fn start_timeline(
+    guard: &mut RollbackGuard<'_>,
+    groups: &[BackedUpGroup],
+    end_ms: i64,
+) -> Result<(), TaskError> {
+    for group in groups {
+        let abandoned = guard.backup_end(group.shard).await?.timeline();
+        // The generation refers to the meta group's timeline, even before the first backup.
+        if let Some(abandoned) = abandoned.or((group.shard == ShardId::META).then_some(0)) {
+            run_step(
+                guard.replicas,
+                group,
+                RollbackStep::LeaveTimeline(abandoned),
+            )
+            .await?;
+        }
+    }
+    let current = guard.record.skips;
+    let abandon = move |writer: &BackupWriter| {
+        if !writer.snapshots()?.is_empty() {
+            writer.hold_abandoned(end_ms)?;
+        }
+        let reserved = writer.skip_counts()?.reserved.max(current);
+        writer.record_skip_counts(SkipCounts { reserved, current })
+    };
+    guard.with_writer(abandon).await?;
+    let stage = RollbackStage::Resumed(Timestamp::now().0);
+    guard
+        .update_record(move |record| record.stage = stage)
+        .await?;
+    warn!("backups resume on a new timeline; `mailrook status` shows how to restore the lost mail");
+    Ok(())
+}
+
+async fn run_step(
+    replicas: &Replicas,
+    group: &BackedUpGroup,
+    step: RollbackStep,
+) -> Result<u32, TaskError> {
+    if group.leader == replicas.node.node_id() {
+        return step.run(&replicas.node, group.shard).await;
+    }
+    let call = peers::run_rollback_step(group.shard, step);
+    Ok(peers::send(&replicas.network, group.leader, call).await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writer_yields_only_to_the_original_that_it_displaced() {
+        let mut writer = RollbackRecovery::default();
+        writer.note_archived(Timestamp(900_000));
+        writer.note_archived(Timestamp(915_000));
+        for (claimant, archived_ms, yields) in [
+            ("the original", Some((0, 890_000)), true),
+            ("a booted clone", None, false),
+            ("a clone with this memory", Some((900_000, 915_000)), false),
+            ("a clone with old memory", Some((0, 15_000)), false),
+        ] {
+            let claim = Claim {
+                detected_ms: 1,
+                archived_ms,
+            };
+            assert_eq!(
+                writer.yields_to(claim, Timestamp(930_000)),
+                yields,
+                "{claimant}"
+            );
+        }
+    }
+}

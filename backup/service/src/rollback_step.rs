@@ -1,0 +1,122 @@
+//! Steps of the recovery from a rollback that run on a group's leader. Each can be repeated.
+
+use std::sync::Arc;
+
+use mailrook_backup::{first_term, follows_rollback, timeline_of};
+use mailrook_cluster::Node;
+use mailrook_kv::{KvError, ReadView};
+use mailrook_mailbox::{ShardCommand, mailboxes_with_uids_since, skip_count};
+use mailrook_store_api::meta::MetaCommand;
+use mailrook_types::ShardId;
+use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
+use tracing::info;
+
+use crate::error::TaskError;
+
+/// Number of account and client ids in one skip, as in a quorum recovery.
+const IDS_SKIPPED: u64 = 1_000_000;
+
+/// Request to a group's leader.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RollbackStep {
+    /// Changes nothing.
+    CountSkips,
+    /// Skips numbers until the group's count is `skips`. Then renews the UIDVALIDITY of each mailbox
+    /// that has assigned UIDs after `since_ms`.
+    Skip { skips: u32, since_ms: i64 },
+    /// Starts a timeline above this one.
+    LeaveTimeline(u64),
+}
+
+impl RollbackStep {
+    /// Runs the step, and returns the group's earlier skip count.
+    ///
+    /// # Errors
+    /// Fails unless this node is the group's leader.
+    pub async fn run(self, node: &Arc<Node>, shard: ShardId) -> Result<u32, TaskError> {
+        let group = node.group(shard).ok_or(TaskError::NoLeader(shard))?;
+        group.read_barrier().await?;
+        let is_meta = shard == ShardId::META;
+        let count = match is_meta {
+            true => 0,
+            false => read_state(node, shard, Box::new(skip_count)).await?,
+        };
+        match self {
+            RollbackStep::CountSkips => {}
+            RollbackStep::Skip { skips, .. } if is_meta => {
+                let by = IDS_SKIPPED * u64::from(skips);
+                let skip = MetaCommand::SkipIds { by }.encode();
+                group.propose(skip.into()).await?;
+            }
+            RollbackStep::Skip { skips, since_ms } => {
+                for _ in count..skips {
+                    let skip = ShardCommand::SkipNumbers.encode();
+                    group.propose(skip.into()).await?;
+                }
+                let find = move |view: &dyn ReadView| mailboxes_with_uids_since(view, since_ms);
+                let mailboxes = read_state(node, shard, Box::new(find)).await?;
+                let renewed = mailboxes.len();
+                for (account, mailbox) in mailboxes {
+                    let renew = ShardCommand::RenewUidValidity { account, mailbox }.encode();
+                    group.propose(renew.into()).await?;
+                }
+                info!(%shard, renewed, "skipped UIDs after a rollback, and renewed UIDVALIDITY where needed");
+            }
+            RollbackStep::LeaveTimeline(abandoned) => {
+                if !is_meta {
+                    // Dates the timeline of an idle shard after the end of the abandoned history.
+                    let tick = ShardCommand::Tick.encode();
+                    group.propose(tick.into()).await?;
+                }
+                let timeline = next_timeline(timeline_of(group.status().term), abandoned);
+                node.raise_term(shard, first_term(timeline)).await?;
+            }
+        }
+        Ok(count)
+    }
+}
+
+/// Timeline on which a rolled-back group continues. An interrupted attempt may have reached it.
+fn next_timeline(own: u64, abandoned: u64) -> u64 {
+    match own > abandoned && follows_rollback(own) {
+        true => own,
+        false => own.max(abandoned) + 1,
+    }
+}
+
+type StateReader<T> = Box<dyn Fn(&dyn ReadView) -> Result<T, KvError> + Send>;
+
+async fn read_state<T: Send + 'static>(
+    node: &Arc<Node>,
+    shard: ShardId,
+    read: StateReader<T>,
+) -> Result<T, TaskError> {
+    let node = Arc::clone(node);
+    let task = spawn_blocking(move || -> Result<T, TaskError> {
+        let mut result = None;
+        node.export_state(shard, &mut |view, _| result = Some(read(view)))?;
+        Ok(result.ok_or(TaskError::StateUnavailable)??)
+    });
+    task.await?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_two_histories_share_a_timeline() {
+        // Includes two recoveries from different replicas, and two rollbacks to the same copy.
+        let recovered = timeline_of(1 << 32);
+        let timelines = [0, 1, 2, recovered, recovered + 1];
+        for own in timelines {
+            for abandoned in timelines {
+                let next = next_timeline(own, abandoned);
+                assert!(next > abandoned && next >= own && follows_rollback(next));
+                assert_eq!(next_timeline(next, abandoned), next);
+            }
+        }
+    }
+}
