@@ -141,6 +141,7 @@ impl Site {
                 && backup["run"].is_null();
             has_resumed.then_some(()).ok_or(backup.to_string())
         });
+        self.snapshot();
         self.unrestorable.push(reverted..Utc::now());
         let restore = documented("restore domain DOMAIN --key backup.key --at TIME");
         let restore = restore.replace("TIME", &time);
@@ -199,7 +200,7 @@ impl Site {
         self.machines.nodes[clone].serve();
         self.until_status(clone, "another copy of this server");
         self.kill(&[clone]);
-        self.node().done(&words(documented("backup verify")));
+        self.retry(&words(documented("backup verify")));
     }
 }
 
