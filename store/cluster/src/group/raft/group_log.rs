@@ -325,7 +325,8 @@ impl GroupLog {
 
     /// Reads the entries from `after` (exclusive) to `last`: at least one, and up to `bytes_max`.
     /// Returns `None` if the first has been deleted. A skipped command is returned as a blank entry,
-    /// or a restore would apply it.
+    /// or a restore would apply it. It is withheld until the skip is flushed, because a replay after
+    /// a crash could still apply it.
     pub(crate) fn read_after(
         &self,
         after: u64,
@@ -338,7 +339,13 @@ impl GroupLog {
             true => self.read_retained(after, last, bytes_max)?,
             false => Some(read?),
         };
+        let flushed = (self.state.upgrade()).map_or(0, |state| state.flushed().index());
         let skips = self.skips.lock();
+        let is_undecided = |index: u64| index > flushed && skips.is_skipped(index);
+        // Nothing is applied after an unflushed skip.
+        if let Some(entries) = &mut entries {
+            entries.pop_if(|entry| is_undecided(entry.log_id.index));
+        }
         for entry in entries.iter_mut().flatten() {
             if skips.is_skipped(entry.log_id.index) {
                 entry.payload = EntryPayload::Blank;

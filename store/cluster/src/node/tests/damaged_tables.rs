@@ -471,7 +471,17 @@ async fn skipped_command_is_not_exported_to_backups() {
     let group = node.group(ONE).unwrap();
     let before = group.status().applied_index;
     node.keep_log_after(ONE, Some(before));
-    group.propose(needs_damage).await.unwrap_err();
+    let (proposal, unflushed) = tokio::task::block_in_place(|| {
+        let replica = node.inner.group(ONE).unwrap();
+        let _held = replica.state().hold_flushes();
+        let proposal = tokio::spawn(async move { group.propose(needs_damage).await });
+        while replica.state().applied_index() == before && !proposal.is_finished() {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        (proposal, node.export_log(ONE, before, 1 << 20).unwrap())
+    });
+    assert_eq!(unflushed, CommittedEntries::Read(Vec::new()));
+    proposal.await.unwrap().unwrap_err();
     resumed(&node, 100).await;
     let Ok(CommittedEntries::Read(entries)) = node.export_log(ONE, before, 1 << 20) else {
         panic!("the log is not retained");
