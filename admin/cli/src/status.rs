@@ -353,6 +353,11 @@ fn unreached(known: &LocalClusterView) -> [String; 3] {
 /// Describes the cluster as this node sees it.
 fn cluster(cluster: &ClusterStatus) -> Vec<String> {
     let mut parts = vec![node_table(&cluster.nodes, false)];
+    if cluster.copies == 1 {
+        let reminder =
+            "Mail is NOT replicated. Once the nodes have room: mailrook cluster set --replicas 3";
+        parts.push(reminder.to_owned());
+    }
     // The same action may be pending for many shards; list it once.
     let mut healing = Vec::new();
     for line in &cluster.healing {

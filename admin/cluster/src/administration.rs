@@ -18,7 +18,7 @@ use mailrook_control::{
 };
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
-    meta::{NodeRecord, meta_command, meta_query},
+    meta::{NodeRecord, SETTING_RESTORED_IN_PARTS, meta_command, meta_query},
 };
 use mailrook_transport::{ClusterCertificate, ClusterNetwork, JoinToken, LinkRoute};
 use mailrook_types::{Feature, NodeId, Timestamp};
@@ -120,7 +120,23 @@ impl ClusterAdministration {
         Feature::LostNodes.require(view.settings.feature_level)?;
         let members = view.nodes.iter().filter(|node| node.is_member());
         let record = find_node(members, |node| &node.name, name)?;
-        check_replaceable(&view, record, self.reached_by(record.id), force)?;
+        let (mut remaining, reached_by) = (view.clone(), self.reached_by(record.id));
+        let marker = meta_query::setting(SETTING_RESTORED_IN_PARTS.to_owned());
+        let is_down = reached_by.is_none() && !view.reports.contains_key(&record.id);
+        if is_down && self.directory.read(marker).await?.is_some() {
+            // Another machine can bring these shards again.
+            remaining.groups.retain(|group| {
+                (group.record.as_ref()).is_none_or(|placed| placed.replicas != [record.id])
+            });
+            if remaining.groups.len() < view.groups.len() && !force {
+                return Err(AdminError::Refused(format!(
+                    "{name} has the only replica of its shards: start it if you can. Otherwise \
+                     restore its part on another machine, add --force here, and join that machine. \
+                     This loses what those shards have received since the restore"
+                )));
+            }
+        }
+        check_replaceable(&remaining, record, reached_by, force)?;
         let remove = meta_command::remove_lost_node(record.id);
         self.directory.write(remove).await??;
         Ok(())

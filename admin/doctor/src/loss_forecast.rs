@@ -47,6 +47,10 @@ pub(super) fn judge(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
             Severity::Warning,
             "Do not stop the nodes named until every replica can write and every link works again: `mailrook status` shows the cause.",
         ),
+        false if cluster.copies == 1 => (
+            Severity::Advice,
+            "Mail is not replicated. Once three or more nodes have room, run `mailrook cluster set --replicas 3`.",
+        ),
         false => (
             Severity::Advice,
             "Surviving a failure requires three nodes and three replicas; the third node may be a \

@@ -132,6 +132,7 @@ impl RequestHandler {
                 // applied.
                 let now = cluster.status().await.map_err(unreached)?;
                 asked.check(&now)?;
+                self.check_first_replication(&asked, &now).await?;
                 let preferred_zone = preferred_zone.map(|zone| preferred_zone_command(&now, zone));
                 if rate.is_some_and(|rate| rate > 0) {
                     Feature::AutoRebalance.require(now.feature_level)?;
@@ -161,6 +162,21 @@ impl RequestHandler {
                 })
             }
             other => Err(no_handler(&other)),
+        }
+    }
+
+    /// Checks disk space before unreplicated shards are copied, because the planner ignores sizes.
+    async fn check_first_replication(
+        &self,
+        asked: &ClusterSettingsChange,
+        now: &ClusterStatus,
+    ) -> Result<(), AdminError> {
+        match asked.copies {
+            Some(copies @ 2..) if now.copies == 1 && !asked.force => {
+                let accounts = self.weigh_all(None).await?.accounts;
+                check_disks(now, copies, accounts.iter().map(|of| of.bytes).sum())
+            }
+            _ => Ok(()),
         }
     }
 
@@ -301,6 +317,28 @@ fn check_restored(now: &ClusterStatus) -> Result<(), AdminError> {
     Ok(())
 }
 
+/// Refuses a replication factor at which a node's even share of the mail exceeds its disk.
+fn check_disks(now: &ClusterStatus, copies: u8, mail_bytes: u64) -> Result<(), AdminError> {
+    let able = |node: &&ClusterNodeStatus| node.state == "active" && node.front.is_none();
+    let nodes = now.nodes.iter().filter(able).count() as u64;
+    for node in now.nodes.iter().filter(able) {
+        let share = mail_bytes / nodes * u64::from(copies).min(nodes);
+        let held = mail_bytes / now.groups.len().max(1) as u64 * node.copies as u64;
+        let needed = share.saturating_sub(held);
+        if let Some(free) = node.disk_free_bytes.filter(|free| *free < needed) {
+            return Err(AdminError::Refused(format!(
+                "with {copies} replicas, {} would receive about {} MiB of mail but has {} MiB free, \
+                 and a full disk stops its shards: add nodes first, or use --force if the mail \
+                 fits when compressed",
+                node.name,
+                needed >> 20,
+                free >> 20
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// Refuses shard and replica counts that exceed the nodes' capacity: the replicas would never be
 /// created, and shards cannot be removed. Unless forced, they must also fit after the loss of a node.
 fn check_room(
@@ -416,6 +454,18 @@ mod tests {
         assert!(checked(&status(6, 70), Some(5), None, None).contains("--force"));
         assert!(check_room(&five, 105, 3, true).is_ok());
         assert!(check_room(&five, 106, 3, true).is_err());
+    }
+
+    #[test]
+    fn first_replication_must_fit_on_every_disk() {
+        let mut now = status(4, 7);
+        for node in &mut now.nodes {
+            (node.copies, node.disk_free_bytes) = (2, Some(400));
+        }
+        assert!(check_disks(&now, 3, 800).is_ok());
+        now.nodes[2].disk_free_bytes = Some(399);
+        let refused = check_disks(&now, 3, 800).unwrap_err();
+        assert!(refused.to_string().contains("n3 would receive"));
     }
 
     #[test]

@@ -37,6 +37,8 @@ pub(super) struct ArchivedMoves<'a> {
     source: &'a dyn GroupSource,
     logs: RefCell<BTreeMap<ShardId, LoggedSteps>>,
     has_damage: Cell<bool>,
+    /// Log time of the snapshot that the last query found damaged.
+    damaged_snapshot_ms: Cell<Option<i64>>,
 }
 
 impl<'a> ArchivedMoves<'a> {
@@ -45,12 +47,19 @@ impl<'a> ArchivedMoves<'a> {
             source,
             logs: RefCell::default(),
             has_damage: Cell::new(false),
+            damaged_snapshot_ms: Cell::new(None),
         }
     }
 
     /// True if damage may have hidden a step.
     pub(super) fn has_damage(&self) -> bool {
         self.has_damage.get()
+    }
+
+    /// True if the last query failed on a snapshot that is newer than the directory's command, and
+    /// so includes the step. The source shard may have dropped the mail by then.
+    pub(super) fn take_hidden_step(&self, command_ms: i64) -> bool {
+        self.damaged_snapshot_ms.take() >= Some(command_ms)
     }
 
     /// True if the log has the step of an account move that the directory awaits from this shard.
@@ -75,14 +84,19 @@ impl<'a> ArchivedMoves<'a> {
     ) -> Result<Option<T>, RestoreError> {
         // No account has this ID, so all records are read on demand.
         let records = LoadedRecords::load(self.source, shard, &account_keys(AccountId(0)));
-        self.unless_damaged(records.and_then(|records| {
+        let answer = self.unless_damaged(records.and_then(|records| {
             let view = BackupView::new(self.source, records);
             let answer = read_shard(&view, 0, call).map_err(|error| view.explain(error))?;
             match view.take_damage() {
                 Some(cause) => Err(RestoreError::Damaged(cause)),
                 None => Ok(answer),
             }
-        }))
+        }))?;
+        if answer.is_none() {
+            let position = self.unless_damaged(self.source.position(shard))?;
+            self.damaged_snapshot_ms.set(position.map(|at| at.time_ms));
+        }
+        Ok(answer)
     }
 
     fn read_log<T>(

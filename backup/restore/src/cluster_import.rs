@@ -27,8 +27,8 @@ use mailrook_kv::{
 use mailrook_mailbox::{ShardStateMachine, mark_part_lost, visit_chunk_keys};
 use mailrook_store_api::{
     meta::{
-        AccountRecord, MetaCommand, MetaQueryCall, MetaStateMachine, answer_query,
-        decode_log_command, forget_machines, meta_query,
+        AccountRecord, MetaCommand, MetaQueryCall, MetaStateMachine, SETTING_RESTORED_IN_PARTS,
+        answer_query, decode_log_command, forget_machines, meta_query,
     },
     shard::{
         AccountMoveStage, DeliveryJobId, DeliveryJobInfo, HoldOwner, HoldReason, JobHold,
@@ -412,7 +412,10 @@ fn replay(
             // The command is checked against the state after all earlier entries, so apply those
             // first.
             pending.apply()?;
-            if !shards.have_followed(group, &command)? {
+            let is_hidden = |moves: &ArchivedMoves<'_>| moves.take_hidden_step(entry.time_ms);
+            if !shards.have_followed(group, &command)?
+                && !shards.archived.as_ref().is_some_and(is_hidden)
+            {
                 stopped = shards.has_gaps
                     || shards
                         .archived
@@ -716,6 +719,11 @@ fn seal_directory(meta: &GroupImport, divided: Option<Vec<ShardId>>) -> Result<(
             MetaStateMachine.apply(view, time_ms, &MetaCommand::SetShards(shards).encode())?;
             // It would also copy every shard to the first machines that join.
             MetaStateMachine.apply(view, time_ms, &MetaCommand::SetCopies(1).encode())?;
+            let marker = MetaCommand::PutSetting {
+                name: SETTING_RESTORED_IN_PARTS.to_owned(),
+                value: Some(vec![1]),
+            };
+            MetaStateMachine.apply(view, time_ms, &marker.encode())?;
         }
         Ok::<(), ApplyError>(())
     });

@@ -168,4 +168,40 @@ fn restore_onto_small_disks() {
         assert_eq!(mail_digest(&mut imap), digest, "{user}");
         append(&mut imap, "new", 100);
     }
+    let (_, status, _) = machines.nodes[0].run(&["status"]);
+    assert!(status.contains("NOT replicated"), "{status}");
+    let said = machines.nodes[0].refused(&["cluster", "set", "--replicas", "3"]);
+    assert!(said.contains("MiB free"), "{said}");
+    replace_second_part(&mut machines);
+}
+
+/// A STATUS number of each account's INBOX.
+fn inbox_numbers(node: &Node, item: &str) -> [usize; 4] {
+    USERS.map(|user| {
+        let reply = login(node, user).tagged("e", &format!("STATUS INBOX ({item})"));
+        let (_, rest) = reply.split_once(&format!("({item} ")).unwrap();
+        rest.split_once(')').unwrap().0.parse().unwrap()
+    })
+}
+
+/// The other parts keep their new mail, and the replaced one reuses no UID.
+fn replace_second_part(machines: &mut Machines) {
+    let before = inbox_numbers(&machines.nodes[0], "UIDNEXT");
+    machines.nodes[1].kill();
+    let (first, replace) = (&machines.nodes[0], ["node", "replace", "n2", "--yes"]);
+    until("a warning about the only replica", || {
+        let said = first.refused(&replace);
+        said.contains("only replica").then_some(()).ok_or(said)
+    });
+    first.done(&[&replace[..], &["--force"]].concat());
+    machines.join(4, 0);
+    let new = &machines.nodes[4];
+    new.until_ready();
+    let after = inbox_numbers(new, "UIDNEXT");
+    assert!(
+        after.iter().zip(&before).all(|(now, then)| now >= then),
+        "{before:?} {after:?}"
+    );
+    let messages: usize = inbox_numbers(new, "MESSAGES").iter().sum();
+    assert_eq!(messages, 4 * MESSAGES + 3);
 }

@@ -21,7 +21,8 @@ pub(crate) enum ControlError {
     #[error("cannot drop the replica: group {0} is assigned to this node")]
     StillAssigned(ShardId),
     #[error(
-        "another machine has already restored shard {0}: delete store.restored in this machine's \
+        "another machine has already restored shard {0}. If it is lost, run `mailrook node \
+         replace` first. Otherwise delete store.restored in this machine's \
          data directory, then restore a part that is missing, or join without one"
     )]
     AlreadyRestored(ShardId),

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use mailrook_cluster::{Node, NodeOpenError, RestoredPart};
 use mailrook_kv::{RecordError, decode, encode};
 use mailrook_meta::{NodeDescription, NodeRecord, StorelessNodeRoles};
+use mailrook_store_api::shard::ShardCommand;
 use mailrook_transport::{
     ClusterCertificate, JOIN_BYTES_MAX, JoinRequestError, JoinToken, NodePrivateKey, request_join,
 };
@@ -200,7 +201,13 @@ pub async fn join_cluster(
     // Create the data directory only after saving the certificate. A node without a certificate
     // would assume that it is the first in its cluster, and create a CA.
     match part {
-        Some(part) => part.install(store, joined.cluster)?,
+        Some(part) => {
+            // Any removed node may have served this part, and assigned UIDs and log indexes. Fewer
+            // nodes had been removed when it joined, so this count skips past its numbers.
+            let removed = joined.nodes.iter().filter(|node| !node.is_member()).count();
+            let skip = Bytes::from(ShardCommand::SkipNumbers.encode());
+            part.install(store, joined.cluster, &vec![skip; removed])?;
+        }
         None => Node::create_joining_node(store, joined.cluster, id)?,
     }
     files::remove(&folder.join(JOINING_KEY_FILE))?;

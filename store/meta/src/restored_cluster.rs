@@ -9,6 +9,9 @@ use crate::{
     tables::{Tables, delete, put},
 };
 
+/// Setting that exists if the cluster was restored in parts, so that a lost part can join again.
+pub const SETTING_RESTORED_IN_PARTS: &str = "restored-in-parts";
+
 /// Removes the records that are specific to the backed-up cluster's machines: nodes, join tokens,
 /// CAs, and the placement of Raft groups on nodes. The new cluster's first node registers itself
 /// with its own CA, which the old nodes do not know, and assigns all groups to itself.
@@ -38,6 +41,7 @@ pub fn forget_machines(view: &mut StateView<'_>) -> Result<(), KvError> {
     }
     // Otherwise a restore to just before the feature level rose would raise it again in minutes.
     delete(view, key::setting(SETTING_UPGRADE_PROGRESS));
+    delete(view, key::setting(SETTING_RESTORED_IN_PARTS));
     Ok(())
 }
 

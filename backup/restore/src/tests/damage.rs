@@ -8,19 +8,19 @@ use mailrook_kv::{KeySpace, prefix_end};
 use mailrook_mailbox::{account_keys, body_part_keys, check_invariants, single_chunk_key};
 use mailrook_store_api::{
     PreparedMessage,
-    meta::{AccountRecord, MetaCommand},
+    meta::{AccountRecord, MetaCommand, meta_query},
     shard::{
         AccountOperation, AdoptionChange, AdoptionOperation, BodySource, CardWrite,
-        ContactsOperation, Forwarding, ScriptRef, ScriptText, SieveChange, SieveOperation,
-        StoredUidl, Uidl, Vacation,
+        ContactsOperation, Forwarding, ScriptRef, ScriptText, ShardCommand, SieveChange,
+        SieveOperation, StoredUidl, Uidl, Vacation,
     },
 };
 use mailrook_types::{AccountId, ShardId, Timestamp, Uid};
 
-use super::{TWO, TestCluster, encodings::with_attachment, store_backup};
+use super::{ONE, TWO, TestCluster, encodings::with_attachment, parts::move_account, store_backup};
 use crate::{
     account_state::{AccountState, DirectoryState},
-    cluster_import::import_cluster,
+    cluster_import::{import_cluster, read_directory},
     contacts::past_cards,
     error::RestoreError,
     losses::Losses,
@@ -40,6 +40,8 @@ enum Damage {
     /// The snapshot of each shard is encrypted for another key.
     OtherKey,
     Records(AccountId),
+    /// All records of this shard.
+    Snapshot(ShardId),
     Entry(ShardId, u64),
 }
 
@@ -86,6 +88,9 @@ impl GroupSource for DamagedBackup {
                 found,
             }
             .into());
+        }
+        if self.damage == Damage::Snapshot(shard) {
+            return Err(damaged());
         }
         if let Damage::Records(account) = self.damage
             && shard != ShardId::META
@@ -663,4 +668,56 @@ fn an_outage_of_the_repository_is_not_a_refusal() {
     fs::write(folder.join("snapshots"), "").unwrap();
     let error = source.previous_period().err().unwrap();
     assert!(matches!(error, RestoreError::Unavailable(_)), "{error}");
+}
+
+/// Losses of the part with this shard, and the shard on which its directory has the account.
+fn restore_part(source: &DamagedBackup, shard: ShardId, account: AccountId) -> (String, ShardId) {
+    let (dir, groups) = (tempfile::tempdir().unwrap(), [ShardId::META, shard]);
+    let import = DataDirImport::open(&dir.path().join("store"), &groups, "").unwrap();
+    let losses = import_cluster(&import, source, &|_| {}, &|| Ok(())).unwrap();
+    let meta = import.group(ShardId::META).unwrap();
+    let record = read_directory(meta, meta_query::account_by_id(account)).unwrap();
+    (losses.text(), record.unwrap().shard)
+}
+
+#[test]
+fn damage_is_reported_by_the_part_that_has_the_shard() {
+    for kind in 0..3 {
+        let (cluster, [a, _]) = two_accounts();
+        let damage = match kind {
+            0 => Damage::Body(body_key("a2")),
+            1 => Damage::Records(a.id),
+            _ => Damage::Entry(a.shard, cluster.groups[&a.shard].backup.1.index + 1),
+        };
+        let source = with_damage(cluster, damage);
+        for shard in [ONE, TWO] {
+            let (losses, _) = restore_part(&source, shard, a.id);
+            assert_eq!(
+                losses.contains("a@example.test"),
+                shard == a.shard,
+                "{kind}: {losses}"
+            );
+        }
+    }
+}
+
+#[test]
+fn damaged_snapshot_of_another_part_does_not_undo_a_move() {
+    let mut cluster = TestCluster::new();
+    let a = cluster.add("a@example.test");
+    let to = if a.shard == ONE { TWO } else { ONE };
+    move_account(&mut cluster, &a, to);
+    cluster.back_up();
+    let directory = &cluster.groups[&ShardId::META];
+    let earlier = (directory.store.snapshot(), directory.backup.1);
+    cluster.meta(MetaCommand::CommitMove {
+        id: 1,
+        takeover: 1,
+        found_open: false,
+    });
+    cluster.shard(to, &ShardCommand::Tick);
+    cluster.back_up();
+    cluster.groups.get_mut(&ShardId::META).unwrap().backup = earlier;
+    let source = with_damage(cluster, Damage::Snapshot(to));
+    assert_eq!(restore_part(&source, a.shard, a.id).1, to);
 }

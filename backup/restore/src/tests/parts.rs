@@ -1,7 +1,10 @@
 //! Clusters that are restored in parts, on several machines.
 
-use mailrook_cluster::{PartIdentity, RestoredPart};
-use mailrook_store_api::{meta::meta_query, shard::AccountMoveReply};
+use mailrook_cluster::{PartIdentity, QuorumRecovery, RestoredPart};
+use mailrook_store_api::{
+    meta::meta_query,
+    shard::{AccountMoveReply, SlotMoveCommand, SlotMoveStep},
+};
 use mailrook_types::NodeId;
 
 use super::*;
@@ -66,7 +69,7 @@ fn size_of_a_shard_includes_bodies_that_an_earlier_snapshot_stored() {
 }
 
 /// Moves an account up to its cutover. The target shard's last entry completes the copy.
-fn move_account(cluster: &mut TestCluster, record: &AccountRecord, to: ShardId) {
+pub(super) fn move_account(cluster: &mut TestCluster, record: &AccountRecord, to: ShardId) {
     let (account, from) = (record.id, record.shard);
     let accounts = vec![account];
     cluster.meta(MetaCommand::MoveAccounts { accounts, to });
@@ -189,9 +192,58 @@ fn part_joins_only_when_finished_and_only_its_own_restore() {
     assert!(part.check_belongs_to(cluster_id + 1, node).is_err());
     assert!(part.check_belongs_to(cluster_id, NodeId(8)).is_err());
     part.check_belongs_to(cluster_id, node).unwrap();
-    part.install(&store, cluster_id).unwrap();
+    let skip = Bytes::from(ShardCommand::SkipNumbers.encode());
+    part.install(&store, cluster_id, &[skip.clone(), skip])
+        .unwrap();
+    let installed = QuorumRecovery::open(&store).unwrap();
+    assert_eq!(installed.replicas().unwrap()[0].last_term >> 32, 3);
+    installed.close();
     assert_eq!(
         Node::read_identity(&store).unwrap(),
         Some((cluster_id, node))
     );
+}
+
+#[test]
+fn every_part_finishes_a_slot_move_only_if_the_target_has_opened() {
+    for (is_open, is_in_snapshot) in [(true, true), (true, false), (false, true), (false, false)] {
+        let mut cluster = TestCluster::new();
+        let directory = cluster.groups[&ShardId::META].store.snapshot();
+        let Ok(MetaAnswer::SlotMap(Some(map))) = answer_query(&directory, 0, &MetaQuery::SlotMap)
+        else {
+            panic!("expected a slot map");
+        };
+        let (slot, _) = map.slots().find(|(_, shard)| *shard == ONE).unwrap();
+        cluster.back_up();
+        cluster.meta(MetaCommand::BeginSlotMove {
+            epoch_before: map.epoch(),
+            slots: vec![slot],
+            from: ONE,
+            to: TWO,
+        });
+        let step = |step| {
+            ShardCommand::MoveSlots(SlotMoveCommand {
+                move_id: 1,
+                slots: vec![slot],
+                step,
+            })
+        };
+        cluster.shard(TWO, &step(SlotMoveStep::Begin));
+        cluster.shard(ONE, &step(SlotMoveStep::Fence));
+        if is_open {
+            cluster.shard(TWO, &step(SlotMoveStep::Open));
+        }
+        if is_in_snapshot {
+            cluster.back_up();
+        }
+        cluster.meta(MetaCommand::FinishSlotMove { id: 1 });
+        for shard in [ONE, TWO] {
+            let (dir, groups) = (tempfile::tempdir().unwrap(), [ShardId::META, shard]);
+            let import = DataDirImport::open(&dir.path().join("store"), &groups, "").unwrap();
+            import_cluster(&import, &cluster, &|_| {}, &|| Ok(())).unwrap();
+            let meta = import.group(ShardId::META).unwrap();
+            let pending = read_directory(meta, meta_query::slot_move()).unwrap();
+            assert_eq!(pending.unwrap().finished, is_open, "{is_in_snapshot}");
+        }
+    }
 }

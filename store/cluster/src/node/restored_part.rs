@@ -9,9 +9,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use bytes::Bytes;
 use mailrook_types::{NodeId, ShardId};
 
-use super::{NodeOpenError, import_folder};
+use super::{NodeOpenError, QuorumRecovery, import_folder};
 use crate::data_dir::{DataDir, HardStateGuard, NodeIdentity, io_error, sync_dir};
 
 /// Identity of a machine in a restore onto several machines.
@@ -109,12 +110,28 @@ impl RestoredPart {
     }
 
     /// Moves the part to `data_dir`, which must be missing or empty, as a member of the cluster.
+    /// For each of the `recoveries`, every shard first starts a new timeline with that command.
     ///
     /// # Errors
     /// Fails if files cannot be written.
-    pub fn install(self, data_dir: &Path, cluster_id: u128) -> Result<(), NodeOpenError> {
+    pub fn install(
+        self,
+        data_dir: &Path,
+        cluster_id: u128,
+        recoveries: &[Bytes],
+    ) -> Result<(), NodeOpenError> {
         self.dir.save_cluster_id(cluster_id)?;
         let folder = self.dir.root();
+        if !recoveries.is_empty() {
+            self.dir.release();
+            let recovery = QuorumRecovery::open(folder)?;
+            for command in recoveries {
+                for shard in &self.shards {
+                    recovery.recover(*shard, Some(command.clone()))?;
+                }
+            }
+            recovery.close();
+        }
         fs::rename(folder, data_dir).map_err(|source| io_error("moving", folder, source))?;
         let parent = data_dir.parent().unwrap_or(data_dir);
         sync_dir(parent).map_err(|source| io_error("syncing", parent, source))

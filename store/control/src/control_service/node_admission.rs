@@ -88,8 +88,8 @@ impl ControlService {
         let record = context.directory.write(join).await??;
         // The node serves its shards as soon as it starts. Of two machines with the same part, only
         // the one that wins this compare-and-set gets a certificate.
-        for shard in unplaced {
-            let place = meta_command::set_replicas(shard, 0, vec![id]);
+        for (shard, epoch) in unplaced {
+            let place = meta_command::set_replicas(shard, epoch, vec![id]);
             context.directory.write(place).await??;
         }
         tracing::info!(node = %id, name = record.name, address = record.address, "a node joined");
@@ -109,13 +109,13 @@ impl ControlService {
         })
     }
 
-    /// Returns those of a node's restored shards that are not yet assigned to it. Fails if another
-    /// node has one of them.
+    /// Returns those of a node's restored shards that are not yet assigned to it, with their
+    /// placement epochs. Fails if another member has one of them.
     async fn unplaced_shards(
         &self,
         restored: &[ShardId],
         node: NodeId,
-    ) -> Result<Vec<ShardId>, ControlError> {
+    ) -> Result<Vec<(ShardId, u64)>, ControlError> {
         let directory = &self.context()?.directory;
         let mut unplaced = Vec::new();
         for shard in restored.iter().copied() {
@@ -124,8 +124,13 @@ impl ControlService {
                 .await?
                 .pop();
             let record = record.ok_or(MetaRefusal::NoSuchShard(shard))?;
-            if record.epoch == 0 {
-                unplaced.push(shard);
+            let mut is_held = false;
+            for holder in &record.replicas {
+                let holder = directory.read(meta_query::node_by_id(*holder)).await?;
+                is_held |= holder.is_some_and(|holder| holder.is_member());
+            }
+            if !is_held {
+                unplaced.push((shard, record.epoch));
             } else if record.replicas != [node] {
                 return Err(ControlError::AlreadyRestored(shard));
             }
