@@ -143,10 +143,39 @@ impl<'a> Counterparts<'a> {
         })
     }
 
-    /// True if the alias exists, and has no member that it lacked in the backup. An alias has no
-    /// ID, so nothing else tells it from a successor.
+    /// True if the alias exists, and neither it nor a nested one has a member that it lacked in the
+    /// backup. An alias has no ID, so nothing else tells it from a successor.
     pub(super) fn is_same_group(&self, alias: &Address) -> Result<bool, RestoreError> {
-        Ok(self.new_members(alias)?.is_some_and(|new| new.is_empty()))
+        let (mut pending, mut seen) = (vec![self.normalized(alias)], HashSet::new());
+        while let Some(alias) = pending.pop() {
+            if self.new_members(&alias)?.is_none_or(|new| !new.is_empty()) {
+                return Ok(false);
+            }
+            let members = self.restore.live.alias(&alias).unwrap_or_default();
+            let nested = members.iter().filter_map(|of| self.live_alias(of));
+            pending.extend(nested.filter(|of| seen.insert(of.clone())));
+        }
+        Ok(true)
+    }
+
+    /// Existing alias that an address names, with or without a subaddress.
+    pub(super) fn live_alias(&self, address: &Address) -> Option<Address> {
+        self.live_name(address)
+            .filter(|name| self.restore.live.alias(name).is_some())
+    }
+
+    /// Like [`Counterparts::live_alias`], but also finds accounts.
+    pub(super) fn live_name(&self, address: &Address) -> Option<Address> {
+        let (live, address) = (self.restore.live, self.normalized(address));
+        let base = address
+            .local
+            .split_subaddress('+')
+            .map(|(local, _)| Address {
+                local,
+                domain: address.domain.clone(),
+            });
+        let mut names = [Some(address), base].into_iter().flatten();
+        names.find(|name| live.account(name).is_some() || live.alias(name).is_some())
     }
 
     /// Like [`Counterparts::is_same_group`], but also matches members by address, as

@@ -107,6 +107,7 @@ pub(super) fn restore_domain(
         }
     }
     let routes = accounts.retarget(restore, gone, losses)?;
+    let routes = without_changed_groups(restore, routes, by_address, losses)?;
     restore_routes(restore, routes, domain, losses)?;
     restore_domain_policies(restore, domain, &subjects, |_| true, losses)?;
     let live = &LiveDirectory::load(restore.server)?;
@@ -275,6 +276,30 @@ fn warn_of_new_keys(domain: &Domain, restore: &AccountRestore<'_>) {
         "{domain} had no DKIM keys, and has new ones: publish the records that \
          `mailrook domain dns {domain}` prints"
     ));
+}
+
+/// Reports the routes to an alias that may be a successor as losses, and returns the others.
+fn without_changed_groups(
+    restore: &AccountRestore<'_>,
+    routes: Vec<Route>,
+    by_address: bool,
+    losses: &mut Losses,
+) -> Result<Vec<Route>, RestoreError> {
+    if routes.is_empty() || by_address {
+        return Ok(routes);
+    }
+    let live = &LiveDirectory::load(restore.server)?;
+    let now = AccountRestore { live, ..*restore };
+    let (counterparts, mut kept) = (Counterparts::load(&now)?, Vec::new());
+    for route in routes {
+        match counterparts.live_alias(&route.target) {
+            Some(group) if !counterparts.is_same_group(&group)? => {
+                losses.add(&group, format!("{route}, which has new members"));
+            }
+            _ => kept.push(route),
+        }
+    }
+    Ok(kept)
 }
 
 /// Restores aliases and catch-alls in repeated passes until none can be added, because an alias

@@ -138,6 +138,11 @@ pub(super) fn restore_references(
             .iter()
             .any(|record| restore.live.has_original_domain(record));
     if !is_same_cluster {
+        if !accounts.is_empty() {
+            let note = "Any mail that is still queued for removed accounts will fail: save it with \
+                        `mailrook queue export`, and resend it.";
+            report.notes.push(note.to_owned());
+        }
         return Ok(report);
     }
     for References {

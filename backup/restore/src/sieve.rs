@@ -120,12 +120,18 @@ impl SieveTransfer<'_> {
         };
         let (restore, record, target) = (self.restore, self.record, self.target);
         // It is then activated with the references, because a target may be restored next.
-        let is_deferred = match self.is_new {
-            true => Redirects::of_active_script(past)
-                .changed_target(restore)?
-                .is_some(),
-            false => self.is_recreated,
-        };
+        if self.is_new
+            && let Some(to) = Redirects::of_active_script(past).changed_target(restore)?
+        {
+            if restore.dry_run {
+                self.report.notes.push(format!(
+                    "Would stay inactive, because {to} has new recipients: Sieve script {:?}.",
+                    info.name
+                ));
+            }
+            return Ok(());
+        }
+        let is_deferred = !self.is_new && self.is_recreated;
         let digest = hex(info.digest);
         if is_deferred || live.iter().any(|now| now.active && now.digest == digest) {
             return Ok(());
@@ -161,7 +167,15 @@ impl SieveTransfer<'_> {
         let (mut forwarding, gone) =
             current_forwarding(restore, &past.forwarding, self.is_recreated)?;
         if self.is_new && self.restore.dry_run {
-            forwarding.targets.extend(gone);
+            let counterparts = Counterparts::load(restore)?;
+            for to in gone {
+                match counterparts.live_name(&to) {
+                    Some(_) => self.report.notes.push(format!(
+                        "Would not be restored: forwarding to {to}, whose recipients have changed."
+                    )),
+                    None => forwarding.targets.push(to),
+                }
+            }
         } else if self.is_recreated && !(self.is_new && gone.is_empty()) {
             // It is set with the references, because a target may be restored next.
             return Ok(());
@@ -284,7 +298,12 @@ pub(super) fn restore_domain_scripts(
         let verb = match live.iter().find(|now| now.name == script.name) {
             Some(now) if now.digest == blake3::hash(&script.text).to_string() => continue,
             Some(_) => "Changed since the backup, and left unchanged",
-            None if restore.dry_run => "Missing",
+            None if restore.dry_run => {
+                match Redirects::of_script(&script.text).changed_target(restore)? {
+                    Some(_) => "Would not be restored, because a target has new recipients",
+                    None => "Missing",
+                }
+            }
             None => {
                 if put_domain_script(restore, domain, &script, losses)?.is_some() {
                     deferred.push(script);

@@ -15,6 +15,10 @@ const MIB: u64 = 1 << 20;
 /// Memory of the smallest supported node. Its default budget is the minimum of `memory.budget`.
 const NODE_BYTES_MIN: u64 = 512 * MIB;
 
+/// Smallest staging area. It may exceed its share, because one large copy does so anyway. With
+/// less, ordinary messages would wait for that copy.
+const STAGING_BYTES_MIN: u64 = 32 * MIB;
+
 settings! {
     /// Memory of this node.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -63,6 +67,12 @@ impl Config {
             .max(self.smtp.memory_max)
             .max(self.imap.memory_max)
             .max(self.web.memory_max)
+    }
+
+    /// Size of the staging area, for copies of messages that wait for the pool.
+    pub fn staging_memory(&self) -> ByteSize {
+        let share = MemoryShare::StagedMessages.of(self.memory.budget_bytes());
+        ByteSize(share.max(STAGING_BYTES_MIN))
     }
 
     /// Returns a warning, with its remedy, if the caches and buffers can outgrow the memory.
@@ -202,6 +212,12 @@ mod tests {
         for mib in [512, 513, 700, 1024, 3900, 1 << 15, 1 << 24] {
             assert_eq!(node(mib, "").memory_warning_under(limit(mib)), None);
         }
+    }
+
+    #[test]
+    fn staging_area_has_a_floor_and_grows_with_the_budget() {
+        assert_eq!(node(512, "").staging_memory().0, 32 * MIB);
+        assert_eq!(node(1 << 15, "").staging_memory().0, 256 * MIB);
     }
 
     #[test]

@@ -24,7 +24,6 @@ use mailrook_control::{
 };
 use mailrook_health::ObservedDirectory;
 use mailrook_privileges::make_data_dir;
-use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{
     AccountDirectory as _, DirectoryCalls as _, StoreError,
     meta::{FeatureLevels, MetaQuery, StorelessNodeRoles, meta_command, meta_query},
@@ -180,7 +179,7 @@ impl StoreServices {
         let client = StoreClient::new(reach.clone(), random()?, StoreClientOptions::default());
         let pool = mailrook_store_api::Mailstore::memory_pool(&client);
         pool.set_total(config.message_memory().0);
-        pool.set_staging(MemoryShare::StagedMessages.of(config.memory.budget_bytes()));
+        pool.set_staging(config.staging_memory().0);
         let deadline = LOOK_MAX;
         let looking = client.sibling(reach, random()?, StoreClientOptions { deadline });
         let member = member(config, levels);

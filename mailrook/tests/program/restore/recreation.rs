@@ -307,21 +307,35 @@ fn repeated_restore_gives_nothing_to_successors_or_revoked_grantees() {
          account add cy@example.test --no-password
          alias add team@example.test cy@example.test
          alias add desk@example.test bob@example.test
+         alias add inner@example.test bob@example.test
+         alias add outer@example.test inner@example.test
+         alias add board@example.test inner@example.test
+         share add alice@example.test outer@example.test read --mailbox Staff
          alias add info@example.test alice@example.test
          account send-as add bob@example.test alice@example.test
          share add alice@example.test bob@example.test read --mailbox Staff
          account forward set alice@example.test team@example.test desk@example.test",
     );
-    put_script(node, USER, "rules", r#"redirect "cy@example.test";"#);
+    let script = r#"require "variables"; set "to" "cy"; redirect "${to}@example.test";"#;
+    put_script(node, USER, "rules", script);
     let lines = format!(
         "{back_up}
          account remove alice@example.test --yes
          account remove cy@example.test --yes
          account add cy@example.test --no-password
+         alias add inner@example.test cy@example.test
+         alias remove board@example.test inner@example.test
          alias add team@example.test cy@example.test"
     );
     run(node, &lines);
     let restore = format!("restore account {USER} {from}");
+    let said = run(node, &format!("{restore} --dry-run"));
+    for note in [
+        "Would stay inactive",
+        "not be restored: forwarding to team@",
+    ] {
+        assert!(said.contains(note), "{said}");
+    }
     assert_ne!(run_relayed(node, &restore, relay_until_the_end).0, 0);
     assert_eq!(shares(node), ["Staff:bob@example.test"]);
 
@@ -344,5 +358,13 @@ fn repeated_restore_gives_nothing_to_successors_or_revoked_grantees() {
     assert_eq!(
         sieve["forwarding"]["targets"],
         serde_json::json!(["desk@example.test"])
+    );
+
+    let restore = format!("restore domain example.test {from}");
+    run_relayed(node, &restore, relay_until_the_end);
+    let aliases = run(node, "alias list --json");
+    assert!(
+        aliases.contains("info@") && !aliases.contains("board@"),
+        "{aliases}"
     );
 }
