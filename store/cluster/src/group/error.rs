@@ -49,7 +49,7 @@ pub enum GroupError {
     /// applied. Retry it with the same operation ID.
     #[error("the outcome of the command is unknown")]
     OutcomeUnknown,
-    /// The required data is damaged on this disk, and either there is no other replica or the read
+    /// The required data is damaged on this disk, and either no other replica has it or the read
     /// was for a replica comparison. Intact data is still served. A command that fails this way was
     /// not applied, and never will be.
     #[error("data on this node's disk is damaged: {cause}")]

@@ -105,7 +105,7 @@ impl Node {
     /// Like [`Node::quarantine_replica`], but deletes the data if the group still has all of it.
     ///
     /// The data can be deleted if the group has a leader, at position `reached`, and has not since
-    /// been recovered from another replica. A stopped replica's data is quarantined, unless it
+    /// been recovered from another replica. Failed tables are quarantined, unless the replica
     /// stopped to free disk space.
     ///
     /// # Errors
@@ -257,7 +257,8 @@ impl NodeInner {
         let is_spare = reached.is_some_and(|reached| {
             let replica = group.as_ref();
             replica.is_some_and(|group| {
-                (group.is_serving() || is_given_up(group)) && group.is_same_recovery(reached.term)
+                (group.capabilities().can_supply_tables() || is_given_up(group))
+                    && group.is_same_recovery(reached.term)
             })
         });
         if let Some(group) = group {

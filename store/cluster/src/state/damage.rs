@@ -3,7 +3,7 @@
 //! A read or transfer that encounters damage reports it here, and the replica keeps serving its
 //! other data, because the other replicas may be damaged too.
 
-use std::sync::OnceLock;
+use std::{collections::BTreeSet, sync::OnceLock};
 
 use mailrook_kv::{KeySpace, KvError};
 use parking_lot::Mutex;
@@ -72,6 +72,8 @@ struct TrackedDamage {
     is_tolerant: bool,
     /// Damage that the scrub has confirmed, and that only a rebuild repairs.
     table_damage: Option<String>,
+    /// Keys of the chunks that every donor declined in the last attempt at a repair.
+    unrepairable: BTreeSet<Vec<u8>>,
 }
 
 impl GroupStateStore {
@@ -144,6 +146,16 @@ impl DamageTracker {
 
     pub(crate) fn table_damage(&self) -> Option<String> {
         self.tracked.lock().table_damage.clone()
+    }
+
+    pub(crate) fn set_unrepairable(&self, keys: BTreeSet<Vec<u8>>) {
+        self.tracked.lock().unrepairable = keys;
+    }
+
+    /// True if no replica has the data, so that a reader need not wait for its repair.
+    pub(crate) fn is_unrepairable(&self, damage: &Damage) -> bool {
+        let tracked = self.tracked.lock();
+        matches!(damage, Damage::Chunk(chunk) if tracked.unrepairable.contains(&chunk.key))
     }
 
     /// Resets the tracker after a snapshot is installed. The snapshot may share files with the old

@@ -370,8 +370,12 @@ impl RaftGroup {
         };
         let cause = damage.to_string();
         if !self.is_sole_holder() {
+            let is_lost = self.state.damage.is_unrepairable(&damage);
             self.state.report_damage(damage);
-            return Err(GroupError::AwaitsRepair { cause });
+            return Err(match is_lost {
+                true => GroupError::Damaged { cause },
+                false => GroupError::AwaitsRepair { cause },
+            });
         }
         self.state.damage.report(damage);
         tracing::error!(shard = %self.shard, cause, "part of the mail store is damaged, and there is no other replica. Intact data is still \

@@ -15,9 +15,10 @@ use std::{
 
 use futures::future::join_all;
 use mailrook_types::{NodeId, ShardId};
+use tokio::time::Instant;
 
 use crate::{
-    ConsensusGroup, RaftRole, RepairStage, ScrubPeers,
+    ConsensusGroup, GroupStatus, RaftRole, RepairStage, ScrubPeers,
     group::raft::{RaftGroup, catch_up::SpaceShortage},
     node::{NodeInner, scrub::peer_calls},
 };
@@ -31,8 +32,8 @@ const CAUSE: &str = "the disk is too full to reclaim the space of deleted mail, 
 /// Like [`CAUSE`], for a log-only replica.
 const LOG_CAUSE: &str = "the tables cannot be rebuilt and the Raft log has reached store.log_max, so the replica will be deleted and created again";
 
-/// Stop cause of a log-only learner whose tables are kept, because they are the only second copy.
-const LOG_CAUSE_OF_SECOND_COPY: &str = "the tables cannot be rebuilt and the Raft log has reached store.log_max, so the replica will be quarantined and created again";
+/// Stop cause of a log-only replica whose tables are kept.
+const LOG_CAUSE_WITH_QUARANTINE: &str = "the tables cannot be rebuilt and the Raft log has reached store.log_max, so the replica will be quarantined and created again";
 
 /// Consecutive transfers without progress after which a rebuild counts as blocked.
 const FAILED_REBUILDS_MAX: u32 = 3;
@@ -74,7 +75,7 @@ pub(in crate::node) async fn give_up_replica(inner: Arc<NodeInner>, peers: &dyn 
         let mut others = shortage.voters;
         others.retain(|voter| *voter != own.0);
         if others.len() >= OTHER_VOTERS_MIN
-            && are_fit(others, shard, shortage.index, peers).await
+            && are_fit(others, shard, shortage.index, SCRUB_AGE_MAX, peers).await
             && let Some(inner) = node.upgrade().filter(|inner| inner.reserve.is_full())
             && let Some(group) = inner.group(shard)
         {
@@ -84,56 +85,89 @@ pub(in crate::node) async fn give_up_replica(inner: Arc<NodeInner>, peers: &dyn 
 }
 
 /// Stops a log-only replica that keeps the log above its limit, if its group does not depend on it.
+/// `blocked_since` keeps the time at which the first one was seen.
 pub(in crate::node) async fn give_up_log_only_replica(
     node: &Weak<NodeInner>,
     peers: &dyn ScrubPeers,
+    blocked_since: &mut Option<Instant>,
 ) {
-    let Some(own) = node.upgrade().map(|inner| inner.network.node_id()) else {
+    let at_limit = || node.upgrade().filter(|inner| is_log_at_limit(inner));
+    let Some(own) = at_limit().map(|inner| inner.network.node_id()) else {
+        *blocked_since = None;
         return;
     };
-    let statuses = Vec::from_iter(blocked_rebuilds(node).iter().map(|group| group.status()));
-    for status in statuses {
+    let blocked = at_limit().map_or_else(Vec::new, |inner| blocked_rebuilds(&inner));
+    for (status, stage) in blocked {
+        let blocked_for = blocked_since.get_or_insert_with(Instant::now).elapsed();
         let mut others = status.voters.clone();
         others.retain(|voter| *voter != own.0);
-        let cause = match others.len() {
-            _ if status.changing => continue,
-            OTHER_VOTERS_MIN.. => LOG_CAUSE,
-            1 if status.learners.contains(&own.0) => LOG_CAUSE_OF_SECOND_COPY,
-            _ => continue,
-        };
-        if !are_fit(others, status.shard, status.committed_index, peers).await {
-            continue;
-        }
-        let mut still_blocked = blocked_rebuilds(node).into_iter();
-        if let Some(group) = still_blocked.find(|group| group.shard() == status.shard) {
+        let is_learner = status.learners.contains(&own.0);
+        let terms = log_only_terms(others.len(), is_learner, stage, blocked_for);
+        let (shard, index) = (status.shard, status.committed_index);
+        if let Some((cause, scrub_age)) = terms
+            && !status.changing
+            && are_fit(others, shard, index, scrub_age, peers).await
+            && let Some(inner) = at_limit()
+            && let Some(group) = inner.group(shard)
+            && is_rebuild_blocked(&inner, &group)
+        {
             return group.stop_for_replacement(cause);
         }
     }
 }
 
-/// Returns the log-only replicas whose rebuild makes no progress, once the log is at its limit.
-fn blocked_rebuilds(node: &Weak<NodeInner>) -> Vec<Arc<RaftGroup>> {
-    let Some(inner) = node.upgrade() else {
-        return Vec::new();
-    };
-    let log_bytes = || inner.log.store().map_or(0, |log| log.used_bytes());
-    let mut groups = inner.groups();
-    groups.retain(|group| {
-        let replica = group.capabilities();
-        let failures = group.catch_up_status().map_or(0, |status| status.failures);
-        let is_blocked = failures >= FAILED_REBUILDS_MAX
-            || inner.repair_stage(group.shard()) == RepairStage::NoSpace;
-        is_blocked
-            && replica.is_running
-            && !replica.can_serve()
-            && log_bytes() >= inner.log_bytes_max
-    });
-    groups
+/// Returns the stop cause of a blocked log-only replica, and the maximum age of the other voters'
+/// scrub passes; `None` if the group needs its vote.
+///
+/// The tables may have the last intact copy of a body. So they are deleted only if the new replica
+/// needs their space, and the other voters have been read in full since.
+fn log_only_terms(
+    other_voters: usize,
+    is_learner: bool,
+    stage: RepairStage,
+    blocked_for: Duration,
+) -> Option<(&'static str, Duration)> {
+    match other_voters {
+        OTHER_VOTERS_MIN.. if stage == RepairStage::NoSpace => {
+            Some((LOG_CAUSE, blocked_for.min(SCRUB_AGE_MAX)))
+        }
+        0 => None,
+        1 if !is_learner => None,
+        _ => Some((LOG_CAUSE_WITH_QUARANTINE, SCRUB_AGE_MAX)),
+    }
 }
 
-/// True if each of these voters is intact, has applied entry `index`, and has free disk space.
-async fn are_fit(voters: Vec<u64>, shard: ShardId, index: u64, peers: &dyn ScrubPeers) -> bool {
-    let call = peer_calls::confirm_intact(shard, SCRUB_AGE_MAX.as_secs() * 1_000, index);
+fn is_log_at_limit(inner: &NodeInner) -> bool {
+    inner.log.store().map_or(0, |log| log.used_bytes()) >= inner.log_bytes_max
+}
+
+fn blocked_rebuilds(inner: &NodeInner) -> Vec<(GroupStatus, RepairStage)> {
+    let groups = inner.groups().into_iter();
+    groups
+        .filter(|group| is_rebuild_blocked(inner, group))
+        .map(|group| (group.status(), inner.repair_stage(group.shard())))
+        .collect()
+}
+
+/// True for a log-only replica whose rebuild makes no progress.
+fn is_rebuild_blocked(inner: &NodeInner, group: &RaftGroup) -> bool {
+    let replica = group.capabilities();
+    let failures = group.catch_up_status().map_or(0, |status| status.failures);
+    let lacks_space = inner.repair_stage(group.shard()) == RepairStage::NoSpace;
+    replica.is_running && !replica.can_serve() && (failures >= FAILED_REBUILDS_MAX || lacks_space)
+}
+
+/// True if each of these voters was found intact within `scrub_age`, has applied entry `index`, and
+/// has free disk space.
+async fn are_fit(
+    voters: Vec<u64>,
+    shard: ShardId,
+    index: u64,
+    scrub_age: Duration,
+    peers: &dyn ScrubPeers,
+) -> bool {
+    let age_ms = u64::try_from(scrub_age.as_millis()).unwrap_or(u64::MAX);
+    let call = peer_calls::confirm_intact(shard, age_ms, index);
     let calls: Vec<_> = (voters.into_iter())
         .map(|voter| peer_calls::send(peers, NodeId(voter), call.clone()))
         .collect();
@@ -144,6 +178,21 @@ async fn are_fit(voters: Vec<u64>, shard: ShardId, index: u64, peers: &dyn Scrub
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn failed_tables_are_deleted_only_for_space_and_after_a_new_scrub() {
+        let minute = Duration::from_secs(60);
+        let kept = Some((LOG_CAUSE_WITH_QUARANTINE, SCRUB_AGE_MAX));
+        for (others, is_learner, stage, expected) in [
+            (2, false, RepairStage::NoSpace, Some((LOG_CAUSE, minute))),
+            (2, false, RepairStage::Rebuilding, kept),
+            (1, true, RepairStage::NoSpace, kept),
+            (1, false, RepairStage::NoSpace, None),
+            (0, false, RepairStage::NoSpace, None),
+        ] {
+            assert_eq!(log_only_terms(others, is_learner, stage, minute), expected);
+        }
+    }
 
     #[test]
     fn replica_is_replaced_only_for_a_gain() {

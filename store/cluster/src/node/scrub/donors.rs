@@ -28,6 +28,7 @@ pub struct ChunkDonors {
     applied_index: u64,
     /// The other members, without those that have failed to respond.
     members: Vec<NodeId>,
+    has_silent_member: bool,
 }
 
 impl Node {
@@ -48,6 +49,7 @@ impl ChunkDonors {
             shard,
             applied_index: status.applied_index,
             members: other_members(&status, node.network.node_id()),
+            has_silent_member: false,
         })
     }
 
@@ -57,14 +59,28 @@ impl ChunkDonors {
             for member in self.members.clone() {
                 let call = peer_calls::chunk(self.shard, key.to_vec(), index);
                 match peer_calls::send(&*self.peers, member, call).await {
-                    Some(Some(value)) if value != LOST_BODY => return Some(value),
+                    Some(Some(value)) if has_content(&value) => return Some(value),
                     Some(_) => {}
-                    None => self.members.retain(|other| *other != member),
+                    None => {
+                        self.members.retain(|other| *other != member);
+                        self.has_silent_member = true;
+                    }
                 }
             }
         }
         salvage(&self.node, self.shard, key.to_vec()).await
     }
+
+    /// True if no request has gone unanswered.
+    pub(super) fn have_all_responded(&self) -> bool {
+        !self.has_silent_member
+    }
+}
+
+/// False for the placeholders of a lost chunk: a transfer's, and the bare format byte that a restore
+/// leaves. An old copy may still have one for a chunk that was repaired since.
+fn has_content(value: &[u8]) -> bool {
+    value.len() > 1 && value != LOST_BODY
 }
 
 /// Returns a group's voters and learners, except `own`.
@@ -102,7 +118,7 @@ async fn read_applied(group: &Arc<RaftGroup>, key: Vec<u8>, index: u64) -> Optio
         let mut found = None;
         state.visit_at_entry(index, ENTRY_TIMEOUT, &mut |view, applied| {
             let value = view.get(KeySpace::Body, &key).ok().flatten();
-            let value = value.filter(|value| applied >= index && value.as_slice() != LOST_BODY);
+            let value = value.filter(|value| applied >= index && has_content(value));
             found = value.map(|value| (applied, value));
         })?;
         Ok(found)
@@ -121,7 +137,7 @@ async fn salvage(node: &Weak<NodeInner>, shard: ShardId, key: Vec<u8>) -> Option
         // A hung disk must not keep a closed node's data directory locked.
         drop(node);
         let mut values = dirs.iter().filter_map(|dir| salvage_chunk(dir, &key));
-        values.find(|value| value.as_slice() != LOST_BODY)
+        values.find(|value| has_content(value))
     });
     read.await.ok()?
 }

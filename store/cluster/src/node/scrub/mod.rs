@@ -175,12 +175,13 @@ impl Scrubber {
 
     /// Runs the scrub and repair loop until it is cancelled.
     pub async fn run(&self) -> Infallible {
+        let mut blocked_since = None;
         loop {
             self.repair_known_damage().await;
             if let Some(node) = self.node.upgrade() {
                 give_up_replica(node, &*self.peers).await;
             }
-            give_up_log_only_replica(&self.node, &*self.peers).await;
+            give_up_log_only_replica(&self.node, &*self.peers, &mut blocked_since).await;
             match self.most_urgent() {
                 Some((group, replica)) => self.read_slice(&group, &replica).await,
                 None => tokio::time::sleep(TICK).await,

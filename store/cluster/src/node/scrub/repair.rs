@@ -5,6 +5,7 @@
 //! running. For any other damage, the tables are rebuilt (`node/replica_repair.rs`).
 
 use std::{
+    collections::BTreeSet,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -135,6 +136,7 @@ impl Scrubber {
         let mut donors =
             (self.node.upgrade()).and_then(|node| ChunkDonors::new(&node, group.shard()));
         let (mut resolved, mut repaired) = (Vec::new(), 0);
+        let mut unrepairable = BTreeSet::new();
         for chunk in chunks {
             // A read that overlapped the last repair reports its chunk again. If no donor is
             // needed, that is the same damage, and is not counted twice.
@@ -146,12 +148,18 @@ impl Scrubber {
                 continue;
             }
             match repair_chunk(group, &chunk.key, donors.as_mut()).await? {
-                ChunkRewrite::Unreadable => continue,
+                ChunkRewrite::Unreadable => {
+                    if donors.as_ref().is_some_and(ChunkDonors::have_all_responded) {
+                        unrepairable.insert(chunk.key);
+                    }
+                    continue;
+                }
                 ChunkRewrite::Deleted => {}
                 ChunkRewrite::Rewritten => repaired += 1,
             }
             resolved.push(chunk);
         }
+        group.state().damage.set_unrepairable(unrepairable);
         let Some(first) = resolved.first() else {
             return Ok(());
         };

@@ -409,6 +409,6 @@ async fn log_only_replica_that_cannot_be_rebuilt_stops_at_the_log_limit() {
     cluster.put(ONE, 99, b"after").await;
     let (node, position) = (&cluster.nodes[&id], cluster.commit_position(ONE).await);
     node.remove_replica(ONE, position).await.unwrap();
-    assert!(!node.has_quarantined_files().unwrap());
+    assert!(node.has_quarantined_files().unwrap());
     scrubbers.stop().await;
 }

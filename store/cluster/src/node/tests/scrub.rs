@@ -530,3 +530,45 @@ async fn tables_that_do_not_open_supply_bodies_before_and_after_their_quarantine
     assert_eq!(donors.fetch(&99_u64.to_be_bytes()).await, None);
     scrubbers.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn read_waits_for_a_repair_only_until_all_donors_have_declined() {
+    let (cluster, [reader, damaged, restored]) = filled_cluster().await;
+    for node in cluster.nodes.values() {
+        damage_body(node, 1);
+    }
+    let key = 1_u64.to_be_bytes();
+    // A restore's placeholder is no copy.
+    let replica = cluster.nodes[&restored].inner.group(ONE).unwrap();
+    let placeholder = replica.state().rewrite_chunk(&key, Some(vec![1]), None);
+    placeholder.unwrap();
+    let group = cluster.group(reader, ONE);
+    let read = || group.read(|state| state.get(KeySpace::Body, &key));
+    read().unwrap_err();
+
+    let scrubbers = Scrubbers::start([&cluster.nodes[&reader], &cluster.nodes[&damaged]]);
+    // Each attempt asks a donor twice.
+    until("the second attempt", || scrubbers.declines_of(damaged) > 2).await;
+    assert!(matches!(read(), Err(GroupError::AwaitsRepair { .. })));
+    scrubbers.stop().await;
+
+    let scrubbers = Scrubbers::start(cluster.nodes.values());
+    until("the failure", || {
+        matches!(read(), Err(GroupError::Damaged { .. }))
+    })
+    .await;
+    scrubbers.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removed_replica_with_damaged_tables_is_quarantined() {
+    let (cluster, _) = filled_cluster().await;
+    let node = &cluster.nodes[&cluster.other_than(cluster.leader(ONE).await)];
+    let position = cluster.commit_position(ONE).await;
+    let replica = node.inner.group(ONE).unwrap();
+    let cause = Some("a block".to_owned());
+    replica.state().damage.set_table_damage(cause);
+    drop(replica);
+    node.remove_replica(ONE, position).await.unwrap();
+    assert!(node.has_quarantined_files().unwrap());
+}
