@@ -16,6 +16,7 @@ use mailrook_store_api::AccountDirectory as _;
 use mailrook_transport::ClusterNetwork;
 use mailrook_types::{NodeId, ShardId, Timestamp};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use tracing::warn;
 
 use crate::LocalNode;
@@ -25,6 +26,9 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Polling interval for looking up the messages that new damage affects.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Pause before a lookup is repeated, as a multiple of its duration: it reads all message records.
+const LOOKUP_PAUSE_FACTOR: u32 = 100;
 
 /// Maximum number of affected messages listed in the status per replica.
 const MESSAGES_MAX: usize = 100;
@@ -40,6 +44,8 @@ pub struct ScrubService {
 struct AffectedMail {
     chunk_keys: Vec<Vec<u8>>,
     messages: Vec<DamagedMessage>,
+    /// Time of the next lookup, since messages are copied, moved and deleted.
+    expires: Instant,
 }
 
 /// Sends scrub requests to peers as JSON. Older versions refuse them.
@@ -177,7 +183,7 @@ impl ScrubService {
         );
     }
 
-    /// Looks up the messages affected by each replica's damaged chunks, once per set of chunks.
+    /// Looks up the messages affected by each replica's damaged chunks.
     async fn track_affected_mail(&self, store: &LocalNode) -> Infallible {
         loop {
             tokio::time::sleep(LOOKUP_INTERVAL).await;
@@ -186,15 +192,18 @@ impl ScrubService {
                     .damage
                     .map(|damage| damage.chunk_keys)
                     .unwrap_or_default();
-                let is_known = (self.affected.lock().get(&replica.shard))
-                    .is_some_and(|mail| mail.chunk_keys == chunk_keys);
-                if chunk_keys.is_empty() || is_known {
+                let started = Instant::now();
+                let known_until = (self.affected.lock().get(&replica.shard))
+                    .filter(|mail| mail.chunk_keys == chunk_keys)
+                    .map(|mail| mail.expires);
+                if chunk_keys.is_empty() || known_until.is_some_and(|time| started < time) {
                     continue;
                 }
                 let owners = chunk_owners(store, replica.shard, chunk_keys.clone()).await;
-                let owners = owners.inspect_err(|cause| {
+                let expires = started + started.elapsed() * LOOKUP_PAUSE_FACTOR;
+                if let (Err(cause), None) = (&owners, known_until) {
                     warn!(shard = %replica.shard, %cause, "cannot determine which messages the damaged chunks belong to");
-                });
+                }
                 let mut messages = Vec::new();
                 for owner in owners.unwrap_or_default() {
                     messages.push(with_address(store, owner).await);
@@ -202,6 +211,7 @@ impl ScrubService {
                 let mail = AffectedMail {
                     chunk_keys,
                     messages,
+                    expires,
                 };
                 self.affected.lock().insert(replica.shard, mail);
             }

@@ -68,7 +68,7 @@ impl Omissions {
             names.push(format!("UID {uid} in {mailbox} of {owner}"));
         }
         if names.is_empty() {
-            names.push("queued or already deleted mail".to_owned());
+            names.push("queued, moved or already deleted mail".to_owned());
         } else if self.messages.len() > NAMED_MAX {
             names.push("and more (`mailrook backup verify --key FILE` lists them)".to_owned());
         }

@@ -129,7 +129,7 @@ features! {
 
     LeaderBackoff = 15, "reporting a node's leader backoff to its peers";
     Rollbacks = 15, "resuming backups after a rollback";
-    LostBodies = 15, "moving an account with damaged mail";
+    LostBodies = 15, "passing over damaged mail in a move or catch-up";
     ContentDigests = 15, "comparing replicas by their decoded mail";
 }
 

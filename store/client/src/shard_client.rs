@@ -21,14 +21,14 @@ pub trait ShardClient: Send + Sync + 'static {
     /// Log time of a group.
     fn log_time(&self, group: ShardId) -> StoreFuture<'_, Timestamp>;
 
-    /// Reads a chunk from any replica that has it intact. Returns `None` only if all replicas have
-    /// confirmed its loss. Each replica that finds damage reports it to its scrub.
+    /// Reads a chunk from any replica that has it intact. If all report damage, returns its
+    /// [remains](mailrook_mailbox::ChunkRemains). Each replica that finds damage reports it to its scrub.
     fn salvage_chunk(
         &self,
         _shard: ShardId,
         _hash: BlobHash,
         _number: u32,
-    ) -> StoreFuture<'_, Option<BodyChunk>> {
+    ) -> StoreFuture<'_, BodyChunk> {
         futures::future::err(StoreError::Damaged("a message is damaged".to_owned())).boxed()
     }
 }
@@ -74,7 +74,7 @@ impl ShardClient for StoreClient {
         shard: ShardId,
         hash: BlobHash,
         number: u32,
-    ) -> StoreFuture<'_, Option<BodyChunk>> {
+    ) -> StoreFuture<'_, BodyChunk> {
         self.inner.groups.salvage_chunk(shard, hash, number).boxed()
     }
 }

@@ -7,7 +7,7 @@
 use mailrook_kv::{KeySpace, KvError, LOST_BODY};
 
 use crate::{
-    AppendBatch, BodyChunk, BodySource, MailboxRef, NewMessageBody, body, key, part,
+    AppendBatch, BodyChunk, BodySource, ChunkRemains, MailboxRef, NewMessageBody, body, key, part,
     record::BodyRecord, stored_chunk, transaction::WriteView,
 };
 
@@ -60,8 +60,11 @@ fn repair_from_chunk(
     chunk_key: Vec<u8>,
     intact: &BodyChunk,
 ) -> Result<(), KvError> {
+    if let Some(remains) = ChunkRemains::from_chunk(intact) {
+        return remains.repair(view, chunk_key);
+    }
     let stored = read_chunk(view, &chunk_key);
-    if stored.as_ref() == Some(intact) || *intact == stored_chunk::lost_chunk() {
+    if stored.as_ref() == Some(intact) {
         return Ok(());
     }
     let mut by_digest = None;

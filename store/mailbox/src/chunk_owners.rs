@@ -9,10 +9,11 @@ use mailrook_kv::{KeySpace, KvError, ReadView, prefix_end};
 use mailrook_types::{AccountId, BlobHash, MailboxId, UploadId};
 
 use crate::{
+    AccountMoveStage,
     field_reader::Damage,
     key::{self, account_table},
     part::PartList,
-    record::{IndexRecord, MessageRecord, NameRecord, UploadRecord},
+    record::{AccountRecord, IndexRecord, MessageRecord, NameRecord, UploadRecord},
     scan::{all_key_values, continue_if, first_keys, scan, scan_prefix},
 };
 
@@ -28,7 +29,7 @@ pub struct ChunkOwner {
 }
 
 /// Finds up to `limit` messages in mailboxes whose bodies contain any of the chunks or parts.
-/// Reads the record of every message in the shard, but no chunks.
+/// Reads the record of every message in the shard, but no chunks. Skips accounts that have moved away.
 ///
 /// # Errors
 /// Reading fails, or a record is damaged.
@@ -52,12 +53,26 @@ pub fn find_chunk_owners(
         let id = id.ok_or(Damage("an account key is truncated"))?;
         let account = AccountId(u64::from_be_bytes(*id));
         let messages = messages_with_bodies(view, account, &hashes)?;
-        if !messages.is_empty() {
+        if !messages.is_empty() && !has_left(view, account)? {
             owners.extend(locate(view, account, &messages, limit - owners.len())?);
         }
         start = prefix_end(&key::account_prefix(account));
     }
     Ok(owners)
+}
+
+/// True if the account's data on this shard is the leftover of a move.
+fn has_left(view: &dyn ReadView, account: AccountId) -> Result<bool, KvError> {
+    let Some(stored) = view.get(KeySpace::Index, &key::account(account))? else {
+        return Ok(false);
+    };
+    let last_move = AccountRecord::decode(&stored)?.last_move;
+    Ok(last_move.is_some_and(|last_move| {
+        matches!(
+            last_move.stage(),
+            AccountMoveStage::Fenced(_) | AccountMoveStage::Dropping | AccountMoveStage::Clearing
+        )
+    }))
 }
 
 /// Returns the keys of the chunks that reference any of the parts among `keys`.
@@ -149,8 +164,8 @@ mod tests {
 
     use super::{ChunkOwner, find_chunk_owners};
     use crate::{
-        AccountOperation, BodyChunk, BodyChunkCodec, BodySource, MailboxRef, ShardCommand,
-        UploadChunkCommand, key,
+        AccountMoveCommand, AccountMoveStep, AccountOperation, BodyChunk, BodyChunkCodec,
+        BodySource, MailboxRef, MoveFencingToken, ShardCommand, UploadChunkCommand, key,
         testing::{ACCOUNT, World, append},
     };
 
@@ -189,5 +204,33 @@ mod tests {
             });
         assert_eq!(owners(10), expected);
         assert_eq!(owners(1), expected[..1]);
+    }
+
+    #[test]
+    fn account_that_has_moved_away_owns_no_chunks() {
+        let mut world = World::new();
+        world.append(3);
+        let chunks = [key::chunk(&BlobHash([1; 32]), None, 0)];
+        let start = AccountMoveStep::StartCopyRound {
+            round: 1,
+            noted_from: 1,
+        };
+        for (step, count) in [
+            (start, 1),
+            (AccountMoveStep::Fence, 0),
+            (AccountMoveStep::Return, 1),
+        ] {
+            world.apply(&ShardCommand::MoveAccount(AccountMoveCommand {
+                account: ACCOUNT,
+                token: MoveFencingToken {
+                    move_id: 1,
+                    takeover: 0,
+                },
+                step,
+                cursor: Vec::new(),
+            }));
+            let owners = find_chunk_owners(&world.store.snapshot(), &chunks, 9);
+            assert_eq!(owners.unwrap().len(), count);
+        }
     }
 }

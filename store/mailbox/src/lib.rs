@@ -18,6 +18,7 @@ mod body_repair;
 mod check;
 mod chunk_condition;
 mod chunk_owners;
+mod chunk_remains;
 mod contact_records;
 mod deduplication;
 mod digest;
@@ -58,6 +59,7 @@ mod work_estimate;
 pub use check::check_invariants;
 pub use chunk_condition::{ChunkCondition, inspect_chunk};
 pub use chunk_owners::{ChunkOwner, find_chunk_owners};
+pub use chunk_remains::ChunkRemains;
 pub use digest::{account_digest, shard_digest};
 pub use digest_check::check_account_digests;
 pub use expiry::{has_bodies_to_free, has_overdue_cleanup};
@@ -72,6 +74,6 @@ pub use replay::{
     AccountReplay, account_keys, begin_partial_replay, is_cleanup_key, single_chunk_key,
 };
 pub use state_machine::ShardStateMachine;
-pub use stored_chunk::{chunk_part_keys, get as read_stored_chunk, lost_chunk};
+pub use stored_chunk::{chunk_part_keys, get as read_stored_chunk};
 pub use table_index::has_table_index;
 pub use uid_reuse::{mailboxes_with_uids_since, skip_count};

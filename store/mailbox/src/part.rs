@@ -45,6 +45,14 @@ pub(crate) struct PartList {
     pub digests: Vec<[u8; 32]>,
 }
 
+/// Part of a new chunk.
+pub(crate) struct NewPart<'a> {
+    pub digest: [u8; 32],
+    pub len: u64,
+    /// `None` if the source of a move has lost them.
+    pub bytes: Option<&'a [u8]>,
+}
+
 versioned!(AttachmentUsage, PartList, PartRecord);
 
 /// Reads the size of a shard's attachments, in constant time.
@@ -85,30 +93,47 @@ pub(crate) fn add_references(
     chunk_key: &[u8],
     chunk: &SplitChunk<'_>,
 ) -> Result<Vec<[u8; 32]>, KvError> {
+    let parts = chunk.parts.iter().map(|&bytes| NewPart {
+        digest: *blake3::hash(bytes).as_bytes(),
+        len: bytes.len() as u64,
+        bytes: Some(bytes),
+    });
+    add_list(view, now, chunk_key, chunk.base64_len, parts)
+}
+
+/// Like [`add_references`]. A new part without bytes gets only a record, so it reads as damaged.
+pub(crate) fn add_list<'a>(
+    view: &mut dyn WriteView,
+    now: i64,
+    chunk_key: &[u8],
+    base64_len: u32,
+    parts: impl ExactSizeIterator<Item = NewPart<'a>>,
+) -> Result<Vec<[u8; 32]>, KvError> {
     let mut usage = attachment_usage(view.as_read_view())?;
-    usage.base64_bytes += u64::from(chunk.base64_len);
+    usage.base64_bytes += u64::from(base64_len);
     let recent = now.saturating_sub(millis(REWRITE_AFTER))..=now;
-    let mut digests = Vec::with_capacity(chunk.parts.len());
-    for bytes in &chunk.parts {
-        let digest = *blake3::hash(bytes).as_bytes();
+    let mut digests = Vec::with_capacity(parts.len());
+    for NewPart { digest, len, bytes } in parts {
         let key = key::part(&digest);
         let mut record = find(view.as_read_view(), &key)?.unwrap_or_default();
         if record.refs == 0 {
-            record.len = bytes.len() as u64;
+            record.len = len;
             usage.stored_bytes += record.len;
         }
         record.refs += 1;
-        if record.written_ms.is_none_or(|time| !recent.contains(&time)) {
-            record.written_ms = Some(now);
-            view.put(KeySpace::Body, key.clone(), bytes.to_vec());
-        } else {
-            rewrite_if_damaged(view, &key, bytes);
+        match bytes {
+            Some(bytes) if record.written_ms.is_none_or(|time| !recent.contains(&time)) => {
+                record.written_ms = Some(now);
+                view.put(KeySpace::Body, key.clone(), bytes.to_vec());
+            }
+            Some(bytes) => rewrite_if_damaged(view, &key, bytes),
+            None => record.written_ms = record.written_ms.or(Some(now)),
         }
         view.put(KeySpace::Index, key, record.encode());
         digests.push(digest);
     }
     let list = PartList {
-        base64_len: chunk.base64_len,
+        base64_len,
         digests,
     };
     view.put(KeySpace::Index, chunk_key.to_vec(), list.encode());
@@ -169,12 +194,15 @@ pub(crate) fn listed_keys(view: &dyn ReadView, chunk_key: &[u8]) -> Result<Vec<V
     Ok(digests.map(|digest| key::part(&digest)).collect())
 }
 
-fn find(view: &dyn ReadView, key: &[u8]) -> Result<Option<PartRecord>, KvError> {
+pub(crate) fn find(view: &dyn ReadView, key: &[u8]) -> Result<Option<PartRecord>, KvError> {
     let stored = view.get(KeySpace::Index, key)?;
     Ok(stored.as_deref().map(PartRecord::decode).transpose()?)
 }
 
-fn find_list(view: &dyn ReadView, chunk_key: &[u8]) -> Result<Option<PartList>, KvError> {
+pub(crate) fn find_list(
+    view: &dyn ReadView,
+    chunk_key: &[u8],
+) -> Result<Option<PartList>, KvError> {
     let stored = view.get(KeySpace::Index, chunk_key)?;
     Ok(stored.as_deref().map(PartList::decode).transpose()?)
 }

@@ -6,7 +6,8 @@
 use mailrook_kv::{KeySpace, KvError, LOST_BODY, ReadView};
 
 use crate::{
-    BodyChunk, BodyChunkCodec, SplitChunk, field_reader::Damage, key, part, transaction::WriteView,
+    BodyChunk, BodyChunkCodec, ChunkRemains, SplitChunk, field_reader::Damage, key, part,
+    transaction::WriteView,
 };
 
 const RAW: u8 = 1;
@@ -28,7 +29,7 @@ pub fn chunk_part_keys(stored: &[u8]) -> Vec<Vec<u8>> {
 }
 
 /// Chunk that a move sends in place of an unreadable one. It is stored as [`LOST_BODY`].
-pub fn lost_chunk() -> BodyChunk {
+pub(crate) fn lost_chunk() -> BodyChunk {
     BodyChunk {
         codec: BodyChunkCodec::Lz4,
         bytes: LOST_BODY[..LOST_BODY.len() - 1].to_vec(),
@@ -42,6 +43,9 @@ pub(crate) fn put(
     key: Vec<u8>,
     chunk: &BodyChunk,
 ) -> Result<(), KvError> {
+    if let Some(remains) = ChunkRemains::from_chunk(chunk) {
+        return remains.put(view, now, key);
+    }
     let stored = match split(chunk) {
         Some(split) => by_digest(&split, &part::add_references(view, now, &key, &split)?),
         // Whatever the codec, malformed bytes fail their reader, not the shard.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::{StreamExt, stream::FuturesUnordered};
 use mailrook_cluster::ConsensusGroup;
 use mailrook_kv::{decode, encode};
-use mailrook_mailbox::{BodyChunk, ChunkCondition, inspect_chunk};
+use mailrook_mailbox::{BodyChunk, ChunkCondition, ChunkRemains, inspect_chunk};
 use mailrook_store_api::StoreError;
 use mailrook_types::{BlobHash, Feature, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
@@ -35,7 +35,7 @@ impl GroupClient {
         shard: ShardId,
         hash: BlobHash,
         number: u32,
-    ) -> Result<Option<BodyChunk>, StoreError> {
+    ) -> Result<BodyChunk, StoreError> {
         let level = self.feature_level_for(Feature::LostBodies.level()).await?;
         let enabled = Feature::LostBodies.require(level);
         enabled.map_err(|disabled| StoreError::Damaged(disabled.to_string()))?;
@@ -54,11 +54,11 @@ impl GroupClient {
                 continue;
             };
             if let ChunkCondition::Intact(chunk) = inspection.condition {
-                return Ok(Some(chunk));
+                return Ok(chunk);
             }
             inspections.insert(node.0, inspection);
         }
-        confirm_loss(&inspections).map(|()| None)
+        Ok(confirm_loss(inspections)?.to_chunk())
     }
 
     /// Handles a [`StoreRequestKind::InspectChunk`].
@@ -103,26 +103,24 @@ impl GroupClient {
     }
 }
 
-/// Succeeds if all members fail at the same value. Otherwise they may still repair each other.
-fn confirm_loss(inspections: &BTreeMap<u64, Inspection>) -> Result<(), StoreError> {
-    let mut conditions = Vec::new();
-    for member in inspections
-        .values()
-        .flat_map(|inspection| &inspection.members)
-    {
-        let Some(inspection) = inspections.get(member) else {
-            return Err(unconfirmed());
-        };
-        conditions.push(&inspection.condition);
+/// Returns the pieces that any member has, provided that all of them report damage.
+fn confirm_loss(mut inspections: BTreeMap<u64, Inspection>) -> Result<ChunkRemains, StoreError> {
+    let members = inspections.values().flat_map(|found| &found.members);
+    let members: BTreeSet<u64> = members.copied().collect();
+    let mut copies = Vec::new();
+    for member in members {
+        let inspection = inspections.remove(&member).ok_or_else(unconfirmed)?;
+        copies.push(match inspection.condition {
+            ChunkCondition::Damaged(remains) => Some(remains),
+            ChunkCondition::Intact(_) | ChunkCondition::NoBody => None,
+        });
     }
-    conditions.dedup();
-    match conditions[..] {
-        [] => Err(unconfirmed()),
-        [ChunkCondition::Damaged(_)] => Ok(()),
-        _ => Err(StoreError::Unavailable(
+    let merged = copies.into_iter().reduce(|all, copy| all?.merge(copy?));
+    merged.ok_or_else(unconfirmed)?.ok_or_else(|| {
+        StoreError::Unavailable(
             "the replicas do not agree yet that a message is damaged".to_owned(),
-        )),
-    }
+        )
+    })
 }
 
 fn unconfirmed() -> StoreError {
@@ -141,31 +139,37 @@ fn failure(error: impl std::fmt::Display) -> GroupFailure {
 mod tests {
     use super::*;
 
-    fn damaged_at(key: u8) -> Inspection {
+    fn inspection(has_body: bool) -> Inspection {
         Inspection {
             members: vec![1, 2],
-            condition: ChunkCondition::Damaged(vec![key]),
+            condition: match has_body {
+                true => ChunkCondition::Damaged(ChunkRemains::default()),
+                false => ChunkCondition::NoBody,
+            },
         }
     }
 
     #[test]
-    fn loss_needs_the_same_damage_on_every_member() {
-        let confirm = |keys: &[u8]| {
+    fn loss_needs_damage_on_every_member() {
+        let confirm = |found: &[bool]| {
             confirm_loss(
-                &(1_u64..)
-                    .zip(keys.iter().copied().map(damaged_at))
+                (1_u64..)
+                    .zip(found.iter().copied().map(inspection))
                     .collect(),
             )
         };
-        assert!(confirm(&[7, 7]).is_ok());
-        assert!(matches!(confirm(&[7, 8]), Err(StoreError::Unavailable(_))));
-        assert!(matches!(confirm(&[7]), Err(StoreError::Damaged(_))));
+        confirm(&[true, true]).unwrap();
+        assert!(matches!(
+            confirm(&[true, false]),
+            Err(StoreError::Unavailable(_))
+        ));
+        assert!(matches!(confirm(&[true]), Err(StoreError::Damaged(_))));
         assert!(matches!(confirm(&[]), Err(StoreError::Damaged(_))));
     }
 
     #[test]
     fn inspection_keeps_its_encoding() {
         assert_eq!(StoreRequestKind::InspectChunk as u8, 6);
-        assert_eq!(encode(&damaged_at(7)), [2, 1, 2, 1, 1, 7]);
+        assert_eq!(encode(&inspection(true)), [2, 1, 2, 1, 0, 0, 0]);
     }
 }

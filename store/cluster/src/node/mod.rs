@@ -34,7 +34,10 @@ mod unfreed_mail;
 use std::{
     collections::BTreeMap,
     path::Path,
-    sync::{Arc, Weak, atomic::AtomicBool},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
     thread::JoinHandle,
     time::Duration,
 };
@@ -42,7 +45,7 @@ use std::{
 use mailrook_kv::StateMachine;
 use mailrook_metrics::CacheStats;
 use mailrook_transport::ClusterNetwork;
-use mailrook_types::{NodeId, ShardId};
+use mailrook_types::{Feature, NodeId, ShardId};
 use parking_lot::{Mutex, RwLock};
 use tokio::{runtime::Runtime, task::JoinHandle as Task};
 
@@ -261,6 +264,12 @@ impl Node {
     /// Returns the time according to the majority of nodes, and any jumps in the local clock.
     pub fn clock_status(&self) -> ClockStatus {
         self.inner.clock.status(self.inner.clock_correction.get())
+    }
+
+    /// Records a feature level that the cluster has reached.
+    pub fn record_feature_level(&self, level: u32) {
+        let is_allowed = level >= Feature::LostBodies.level();
+        (self.inner.snapshots.allows_lost_bodies).store(is_allowed, Ordering::Relaxed);
     }
 
     /// Sets the offset between the clock of the majority of nodes and the local clock, in

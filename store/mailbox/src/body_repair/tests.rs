@@ -11,7 +11,7 @@ use mailrook_types::{OperationId, StoreClientId, Timestamp, UploadId};
 use crate::{
     AccountCommand, AccountOperation, BodyChunk, BodyChunkCodec, BodySource, MailboxRef,
     ShardCommand, ShardQuery, ShardStateMachine, UploadChunkCommand, check_invariants,
-    execute_query, scan::all_key_values, shard_digest, testing::*,
+    execute_query, scan::all_key_values, shard_digest, stored_chunk::lost_chunk, testing::*,
 };
 
 const CORRUPT: &[u8] = b"corrupt";
@@ -209,7 +209,7 @@ fn move_does_not_rely_on_a_damaged_body() {
 fn placeholder_is_damage_until_the_message_arrives() {
     for chunk in [text_chunk(), split_chunk(&["one"])] {
         for (was_uploaded, is_uploaded) in TRANSFERS {
-            let (world, lost) = (World::new(), crate::lost_chunk());
+            let (world, lost) = (World::new(), lost_chunk());
             let read = || crate::body::chunks(&world.store.snapshot(), &body(1).hash, 0, 1);
             apply(&world, &commands(1, TO_INBOX, 1, &lost, was_uploaded));
             assert_eq!(values(&world.store)[0].1, b"\xff\xff\xff\xfflost\x02");
@@ -223,16 +223,51 @@ fn placeholder_is_damage_until_the_message_arrives() {
 #[test]
 fn placeholder_does_not_replace_a_chunk_with_a_damaged_part() {
     for (was_uploaded, is_uploaded) in TRANSFERS {
-        let (world, chunk, lost) = (World::new(), split_chunk(&["one"]), crate::lost_chunk());
+        let (world, chunk, lost) = (World::new(), split_chunk(&["one"]), lost_chunk());
         apply(&world, &commands(1, TO_INBOX, 1, &chunk, was_uploaded));
         corrupt(&world.store, 1);
         let before = values(&world.store);
         apply(&world, &commands(2, TO_INBOX, 1, &lost, is_uploaded));
         assert_eq!(values(&world.store), before);
-        let found = crate::inspect_chunk(&Checksummed(&world.store.snapshot()), &body(1).hash, 0);
-        assert_eq!(
-            found.unwrap(),
-            crate::ChunkCondition::Damaged(before[1].0.clone())
-        );
+    }
+}
+
+/// Remains of a chunk on a replica whose value at this position is corrupt.
+fn remains_of(chunk: &BodyChunk, position: usize) -> crate::ChunkRemains {
+    let source = World::new();
+    apply(&source, &commands(1, TO_INBOX, 1, chunk, false));
+    corrupt(&source.store, position);
+    let found = crate::inspect_chunk(&Checksummed(&source.store.snapshot()), &body(1).hash, 0);
+    match found.unwrap() {
+        crate::ChunkCondition::Damaged(remains) => remains,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn move_keeps_every_intact_piece_of_a_damaged_chunk() {
+    let chunk = split_chunk(&["one", "two"]);
+    let read = |world: &World| crate::body::chunks(&world.store.snapshot(), &body(1).hash, 0, 1);
+    for position in 0..3 {
+        for (was_uploaded, is_uploaded) in TRANSFERS {
+            // Each copy has the piece that the other lacks.
+            let [first, second] = [position, (position + 1) % 3].map(|at| remains_of(&chunk, at));
+            let (repaired, merged) = (World::new(), World::new());
+            apply(
+                &repaired,
+                &commands(1, TO_INBOX, 1, &first.to_chunk(), was_uploaded),
+            );
+            assert!(matches!(read(&repaired), Err(KvError::Damaged(_))));
+            apply(
+                &repaired,
+                &commands(2, TO_INBOX, 1, &second.to_chunk(), is_uploaded),
+            );
+            let both = first.merge(second).unwrap().to_chunk();
+            apply(&merged, &commands(1, TO_INBOX, 1, &both, is_uploaded));
+            for world in [repaired, merged] {
+                assert_eq!(read(&world).unwrap(), Some(vec![chunk.clone()]));
+                assert_eq!(check_invariants(&world.store.snapshot()).unwrap(), [""; 0]);
+            }
+        }
     }
 }

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -60,6 +60,8 @@ pub(crate) struct SnapshotSender {
     next_checkpoint: Arc<AtomicU64>,
     refusals: Arc<Mutex<Refusals>>,
     pub(crate) traffic: Arc<CatchUpTraffic>,
+    /// True once the feature level allows placeholders, which 0.3.0 would take for content.
+    pub(crate) allows_lost_bodies: Arc<AtomicBool>,
     pub(crate) log_pins: LogPins,
     pub(super) backlogs: ReplicationBacklogs,
 }
@@ -123,6 +125,7 @@ impl SnapshotSender {
             next_checkpoint: Arc::default(),
             refusals: Arc::default(),
             traffic: Arc::new(CatchUpTraffic::new(bytes_per_second)),
+            allows_lost_bodies: Arc::default(),
             log_pins: LogPins::default(),
             backlogs: ReplicationBacklogs::default(),
         }

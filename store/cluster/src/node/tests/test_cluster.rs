@@ -364,6 +364,7 @@ impl Cluster {
                 Err(error) => panic!("{error}"),
             }
         };
+        node.record_feature_level(mailrook_types::Feature::LostBodies.level());
         let handlers = RequestHandlers {
             consensus: Arc::new(CountingHandler {
                 inner: node.consensus_handler(),

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use mailrook_mailbox::{BodyChunk, lost_chunk, shard_query};
+use mailrook_mailbox::{BodyChunk, ChunkRemains, shard_query};
 use mailrook_store_api::StoreError;
 use mailrook_store_client::{ShardCalls, ShardClient};
 use mailrook_types::{BlobHash, ShardId};
@@ -107,9 +107,9 @@ impl BodyReader {
     async fn salvage(&self, hash: BlobHash, number: u32) -> Result<BodyChunk, StoreError> {
         self.has_met_damage.store(true, Ordering::Relaxed);
         let chunk = self.shards.salvage_chunk(self.source, hash, number).await?;
-        if chunk.is_none() {
+        if ChunkRemains::from_chunk(&chunk).is_some() {
             self.lost.lock().push((hash, number));
         }
-        Ok(chunk.unwrap_or_else(lost_chunk))
+        Ok(chunk)
     }
 }

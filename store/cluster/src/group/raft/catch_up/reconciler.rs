@@ -41,11 +41,16 @@ const FETCH_RANGES: usize = 64;
 /// Maximum number of bodies requested in one round trip.
 const BODY_KEYS: usize = 256;
 
+const LOST_BODY_REFUSAL: &str = "the leader cannot read a message: restore or delete the messages \
+    that its status lists, or raise the feature level to 15";
+
 /// A single attempt to reconcile the staging store with the leader's checkpoint.
 pub(super) struct Reconciler<'a> {
     pub(super) staging: Arc<dyn StateStore>,
     /// State that the staging store will replace. It may have bodies that the leader has lost.
     pub(super) replica: Option<Arc<GroupStateStore>>,
+    /// False below the feature level of placeholders.
+    pub(super) allows_lost_bodies: bool,
     pub(super) hasher: RecordHasher,
     pub(super) body_keys: Option<BodyKeyDecoder>,
     pub(super) channel: &'a mut CatchUpChannel,
@@ -191,9 +196,11 @@ impl Reconciler<'_> {
                     Step::Body { key, is_kept } => match answers.next() {
                         Some(BodyAnswer::Same) => {}
                         // The leader has lost it, and the local copy may be the last one.
-                        Some(BodyAnswer::Absent) if is_kept => lost.push(key),
+                        Some(BodyAnswer::Absent) if is_kept => lost.push((key, false)),
                         // If this record no longer references it, another one does.
-                        Some(answer) if answer.is_lost() => lost.extend(is_kept.then_some(key)),
+                        Some(answer) if answer.is_lost() => {
+                            lost.extend(is_kept.then_some((key, true)))
+                        }
                         Some(BodyAnswer::Absent) => waiting.push((key, None)),
                         Some(BodyAnswer::Value(body)) => waiting.push((key, Some(body.into_vec()))),
                         None => {
@@ -202,9 +209,10 @@ impl Reconciler<'_> {
                         }
                     },
                     Step::Record(change) => {
-                        for key in mem::take(&mut lost) {
-                            let is_part = key == change.0;
-                            waiting.extend(self.salvage(key, is_part).await?);
+                        for (key, is_damaged) in mem::take(&mut lost) {
+                            // A part has the key of its record, which reveals its absence.
+                            let marks_loss = is_damaged && key != change.0;
+                            waiting.extend(self.salvage(key, marks_loss).await?);
                         }
                         for body in waiting.drain(..) {
                             write(&mut batch, KeySpace::Body, body);
@@ -221,8 +229,8 @@ impl Reconciler<'_> {
     }
 
     /// Returns the write for a body that the leader cannot supply: this replica's copy, or else a
-    /// placeholder. A part needs none, because the record with its key reveals its absence.
-    async fn salvage(&self, key: Vec<u8>, is_part: bool) -> io::Result<Option<Change>> {
+    /// placeholder if `marks_loss` is set.
+    async fn salvage(&self, key: Vec<u8>, marks_loss: bool) -> io::Result<Option<Change>> {
         let replica = self.replica.clone();
         let salvaged = self.with_staging(move |staging| {
             let is_absent = match read_body(staging, &key, None) {
@@ -237,9 +245,14 @@ impl Reconciler<'_> {
                 }
                 replica.list_lost_body(&key);
             }
-            Ok((is_absent && !is_part).then(|| (key, Some(LOST_BODY.to_vec()))))
+            Ok((is_absent && marks_loss).then(|| (key, Some(LOST_BODY.to_vec()))))
         });
-        salvaged.await
+        let change: Option<Change> = salvaged.await?;
+        let body = change.as_ref().and_then(|(_, body)| body.as_deref());
+        if body == Some(LOST_BODY) && !self.allows_lost_bodies {
+            return Err(io::Error::other(LOST_BODY_REFUSAL));
+        }
+        Ok(change)
     }
 
     /// Returns the next body keys to request, with the hashes of local bodies that may be reusable.

@@ -25,12 +25,12 @@ async fn intact_chunk_of_either_side_survives_and_a_lost_one_is_marked() {
                 .await
                 .unwrap();
             let expected = match theirs == Some(INTACT) {
-                true => INTACT,
-                false => own.unwrap_or(LOST_BODY),
+                true => theirs,
+                false => own.or(theirs.and(Some(LOST_BODY))),
             };
             assert_eq!(
                 pairs_of(&replica),
-                state(2, Some(expected)),
+                state(2, expected),
                 "{theirs:?}, {own:?}"
             );
         }
