@@ -30,6 +30,9 @@ pub struct OldCopyStatus {
     pub newest: Vec<String>,
     /// True if the meta group cannot have a quorum without the refused nodes.
     pub needs_recovery: bool,
+    /// True if the newest node may have no replica of some shards.
+    #[serde(default)]
+    pub may_lack_shards: bool,
 }
 
 /// Another node, as the reporting node sees it.

@@ -57,10 +57,13 @@ impl ClusterPeers {
         let meta = groups.iter().filter(|group| group.shard == ShardId::META);
         let voters = Vec::from_iter(meta.flat_map(|group| &group.voters).map(|id| NodeId(*id)));
         let newest = stores.iter().filter(|node| !old.contains(*node));
+        let shards = groups.iter().filter(|group| group.shard != ShardId::META);
+        let replicas = Vec::from_iter(shards.map(|of| of.voters.len() + of.learners.len()));
         (!old.is_empty()).then(|| OldCopyStatus {
             nodes: old.iter().map(|node| self.name(node.0)).collect(),
             newest: newest.map(|node| self.name(node.0)).collect(),
             needs_recovery: needs_recovery(&old, &voters, &stores),
+            may_lack_shards: may_lack_shards(&replicas, stores.len()),
         })
     }
 
@@ -167,9 +170,22 @@ fn needs_recovery(old: &BTreeSet<NodeId>, voters: &[NodeId], stores: &[NodeId]) 
     lost > 0 && 2 * lost >= voters.len()
 }
 
+/// True unless every shard appears to be on all `stores`. `replicas` has the replica count of each
+/// local shard, or 0 if its members are unknown; the default of three is then assumed.
+fn may_lack_shards(replicas: &[usize], stores: usize) -> bool {
+    let fewest = replicas.iter().copied().filter(|count| *count > 0).min();
+    replicas.is_empty() || fewest.unwrap_or(3) < stores
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn nodes_may_lack_shards_if_they_outnumber_the_replicas() {
+        assert!(may_lack_shards(&[3, 4], 4) && may_lack_shards(&[2], 3) && may_lack_shards(&[], 3));
+        assert!(!may_lack_shards(&[3, 0], 3) && !may_lack_shards(&[5], 5));
+    }
 
     #[test]
     fn recovery_is_advised_only_if_old_copies_cost_the_quorum() {

@@ -4,6 +4,12 @@ use mailrook_admin_api::OldCopyStatus;
 
 /// Returns the steps that put the old copies' machines back into service.
 pub fn old_copy_advice(status: &OldCopyStatus) -> String {
+    if status.needs_recovery && status.may_lack_shards {
+        return "The newest node may lack some shards. Stop all nodes, keep their data directories, \
+                and run `mailrook restore cluster` with empty ones. First read \
+                docs/guides/operations/vm-snapshots.md."
+            .to_owned();
+    }
     let recovery = match status.newest.as_slice() {
         _ if !status.needs_recovery => format!(
             "Make sure that the remaining nodes ({}) are running and connected. Then",
@@ -43,6 +49,17 @@ mod tests {
         }))
         .unwrap();
         format!("{:?}", problems(&status))
+    }
+
+    #[test]
+    fn recovery_is_not_advised_on_a_node_that_may_lack_shards() {
+        let advice = super::old_copy_advice(&super::OldCopyStatus {
+            nodes: ["n1", "n2", "n3"].map(String::from).to_vec(),
+            newest: vec!["n4".to_owned()],
+            needs_recovery: true,
+            may_lack_shards: true,
+        });
+        assert!(advice.contains("restore cluster") && !advice.contains("--all"));
     }
 
     #[test]

@@ -96,6 +96,11 @@ impl<'c> RecoverySession<'c> {
 
     fn choose(&self, arguments: &RecoverArguments) -> Result<Vec<&ReplicaReport>, CliError> {
         let asked: BTreeSet<ShardId> = arguments.shards.iter().copied().map(ShardId).collect();
+        if self.book.is_old_copy() && !asked.is_empty() {
+            let text = "this data directory is an old copy, so its other replicas cannot rejoin: \
+                        recover on a newer node, or pass --all";
+            return Err(CliError::Refused(text.to_owned()));
+        }
         for shard in &asked {
             let Some(copy) = self.copies.iter().find(|copy| copy.shard == *shard) else {
                 let text = format!("this machine has no replica of shard {shard}");
@@ -148,7 +153,7 @@ impl<'c> RecoverySession<'c> {
     }
 
     fn is_alone(&self, copy: &ReplicaReport) -> bool {
-        copy.voters.iter().eq([&self.recovery.node_id()])
+        !self.book.is_old_copy() && copy.voters.iter().eq([&self.recovery.node_id()])
     }
 
     fn name_of(&self, node: NodeId) -> String {
@@ -246,6 +251,9 @@ impl<'c> RecoverySession<'c> {
             };
             let first = Some(Bytes::from(first));
             self.recovery.recover(*shard, first).map_err(refused)?;
+        }
+        if self.book.is_old_copy() {
+            self.book.unmark_old_copy().map_err(refused)?;
         }
         let (output, name) = (self.context.output, self.name);
         let start = self.context.start_command(config);

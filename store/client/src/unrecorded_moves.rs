@@ -86,14 +86,16 @@ impl StoreClient {
             let Some(progress) = self.progress(account, other).await? else {
                 continue;
             };
-            let found = Some((progress.token.move_id, other));
+            // A recovered source shard may still be copying for a move that has finished.
+            let is_finished = progress.stage == AccountMoveStage::Served;
+            let found = Some((progress.token.move_id, is_finished, other));
             if is_served(progress.stage) {
                 serves = serves.max(found);
             } else if matches!(progress.stage, AccountMoveStage::Fenced(_)) {
                 fenced = fenced.max(found);
             }
         }
-        Ok(serves.or(fenced).map(|(_, shard)| shard).or(any))
+        Ok(serves.or(fenced).map(|(.., shard)| shard).or(any))
     }
 
     /// Last move of the account that is recorded in the directory.

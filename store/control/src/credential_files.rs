@@ -83,6 +83,7 @@ impl NodeCredentialFiles {
         if self.path(JOINING_KEY_FILE).exists() {
             files::remove(&self.path(MEMBER_LIST_FILE))?;
             files::remove(&self.path(member_list::PEER_GENERATIONS_FILE))?;
+            files::remove(&self.path(member_list::OLD_COPY_FILE))?;
         }
         files::replace(&path, ca.to_pem().as_bytes())?;
         self.write(&key, &certificate, &[ca.certificate().pem()])?;

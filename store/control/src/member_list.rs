@@ -12,7 +12,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use mailrook_kv::{decode, encode};
@@ -107,6 +110,10 @@ impl StoredMemberList {
 /// File name of the [`PeerGenerations`], next to the member list.
 pub(crate) const PEER_GENERATIONS_FILE: &str = "heard";
 
+/// Name of an empty file that marks this data directory as an old copy. Its generation still rises,
+/// so the peers alone would eventually admit it.
+pub(crate) const OLD_COPY_FILE: &str = "old-copy";
+
 /// Feature level that is assumed until the cluster's level is known.
 const FIRST_LEVEL: u32 = 1;
 
@@ -121,6 +128,7 @@ pub struct MemberList {
     saving: Mutex<()>,
     generations: Arc<PeerGenerations>,
     old_copies: Mutex<OldCopies>,
+    is_old_copy: AtomicBool,
     address_book: AddressBook,
     /// Called with the names of all nodes whenever they change.
     name_observer: fn(BTreeMap<NodeId, String>),
@@ -180,7 +188,9 @@ impl MemberList {
             is_unsaved: false,
         });
         let book_path = path.with_file_name(ADDRESS_BOOK_FILE);
+        let marker = files::read(&path.with_file_name(OLD_COPY_FILE))?;
         Ok(MemberList {
+            is_old_copy: AtomicBool::new(marker.is_some()),
             address_book: AddressBook::open(book_path, Arc::clone(&generations)),
             path,
             own,
@@ -362,6 +372,32 @@ impl MemberList {
         }
     }
 
+    /// True if a peer has rejected this data directory as an old copy, even before a restart.
+    pub fn is_old_copy(&self) -> bool {
+        self.is_old_copy.load(Ordering::Acquire)
+    }
+
+    /// Marks this data directory as an old copy. Blocks until that is durable, unless it already is.
+    pub(crate) fn mark_old_copy(&self) -> Result<(), FileError> {
+        self.is_old_copy.store(true, Ordering::Release);
+        let _one = self.saving.lock();
+        let path = self.path.with_file_name(OLD_COPY_FILE);
+        match files::read(&path)? {
+            Some(_) => Ok(()),
+            None => files::replace(&path, b""),
+        }
+    }
+
+    /// Lets an old copy serve again, after all its replicas have been recovered.
+    ///
+    /// # Errors
+    /// Fails if the marker file cannot be removed.
+    pub fn unmark_old_copy(&self) -> Result<(), FileError> {
+        files::remove(&self.path.with_file_name(OLD_COPY_FILE))?;
+        self.is_old_copy.store(false, Ordering::Release);
+        Ok(())
+    }
+
     /// Returns the members that are known to run from old copies of their data directories, which
     /// may include this node.
     pub fn old_copies(&self) -> BTreeSet<NodeId> {
@@ -438,7 +474,7 @@ impl MemberList {
         let name = self.name(node).unwrap_or_else(|| node.to_string());
         let list = self.old_copies.lock().reject(self.own, node);
         let words = format!(
-            "the data directory of {name} is an old copy: it is at generation {generation}, but \
+            "the data directory of {name} is an old copy: it reports generation {generation}, but \
              had already reached generation {known_generation}, so it could vote twice or serve \
              stale mail. `mailrook status` on {name} and docs/guides/operations/vm-snapshots.md \
              have the remedy{list}"

@@ -131,14 +131,29 @@ impl PeerAdmission {
         }
     }
 
-    /// Sets the open node whose generation and clock are sent to peers.
+    /// Sets the open node whose generation and clock are sent to peers. Fences a known old copy,
+    /// which a peer that has been down since the copy was made could not detect.
     pub fn set_open_node(&self, node: &Arc<Node>) {
+        if self.member_list.is_old_copy() {
+            node.fence(
+                "this data directory was rejected as an old copy; see \
+                 docs/guides/operations/vm-snapshots.md",
+            );
+        }
         self.set_local_node(LocalNode::Open(Arc::clone(node)));
     }
 
     /// Sets the damaged node, awaiting repair, whose generation and clock are sent to peers.
     pub fn set_damaged_node(&self, node: &Arc<DamagedNode>) {
         self.set_local_node(LocalNode::Damaged(Arc::clone(node)));
+    }
+
+    /// Returns the generation to send to peers: 0 for a known old copy, so they keep rejecting it.
+    fn reported(&self, generation: u64) -> u64 {
+        match self.member_list.is_old_copy() {
+            true => 0,
+            false => generation,
+        }
     }
 
     fn set_local_node(&self, local_node: LocalNode) {
@@ -239,7 +254,7 @@ impl HandshakePolicy for PeerAdmission {
         let local_node = self
             .local_node
             .get()
-            .map(|local_node| (local_node.generation(), local_node.wall_ms()));
+            .map(|local_node| (self.reported(local_node.generation()), local_node.wall_ms()));
         let (generation, wall_ms) = local_node.unwrap_or_default();
         self.highest_generation_sent
             .fetch_max(generation, Ordering::AcqRel);
@@ -267,7 +282,7 @@ impl HandshakePolicy for PeerAdmission {
         let Some(local_node) = self.local_node.get() else {
             return Bytes::new();
         };
-        let (run, generation) = (self.run_id, local_node.generation_at_start());
+        let (run, generation) = (self.run_id, self.reported(local_node.generation_at_start()));
         encode(&StartInfo::V1(NodeStart {
             run_id: run,
             generation,
@@ -344,8 +359,9 @@ impl HandshakePolicy for PeerAdmission {
             }
             PeerRejectionCode::OpenedStaleData { known_generation } => {
                 let local_node = self.local_node.get();
-                local_node
-                    .is_some_and(|local_node| local_node.generation_at_start() < known_generation)
+                local_node.is_some_and(|local_node| {
+                    self.reported(local_node.generation_at_start()) < known_generation
+                })
             }
         };
         if !for_good {
@@ -359,6 +375,14 @@ impl HandshakePolicy for PeerAdmission {
             Some(LocalNode::Damaged(_)) | None => {
                 tracing::error!(by = name, %rejection, "rejected")
             }
+        }
+        // Blocking is harmless here, because the node serves nothing. Each rejection retries a
+        // failed write. A node without a store has no votes or mail to forget.
+        if rejection.code != PeerRejectionCode::Removed
+            && !self.member_list.is_storeless()
+            && let Err(error) = self.member_list.mark_old_copy()
+        {
+            tracing::error!(%error, "cannot mark the data directory as an old copy; do not start this node again");
         }
     }
 
@@ -463,6 +487,34 @@ mod tests {
         assert!(node.groups().all(|group| group.is_stopped()));
         let old_copies = introductions.member_list.old_copies();
         assert!(old_copies.contains(&node.node_id()));
+        node.shutdown().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn rejected_copy_stays_rejected_after_its_generation_catches_up() {
+        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let start = |at: usize| {
+            let list = MemberList::open(dirs[at].path().join("nodes"), NodeId(at as u64 + 1));
+            PeerAdmission::new(Arc::new(list.unwrap()))
+        };
+        let peer = start(1);
+        peer.member_list.record_generation(NodeId(1), 1).unwrap();
+        let greet = |copy: &PeerAdmission| peer.check_introduction(NodeId(1), copy.introduction());
+        let first = start(0);
+        first.on_rejected(NodeId(2), &greet(&first).unwrap_err());
+
+        let options = NodeOptions {
+            first_shards: 1,
+            disk_reserve_bytes: 0,
+            ..NodeOptions::new(dirs[0].path().join("store"))
+        };
+        let node = Arc::new(Node::open(options, state_machine_factory()).await.unwrap());
+        let restarted = start(0);
+        restarted.set_open_node(&node);
+        assert!(node.groups().all(|group| group.is_stopped()));
+        assert!(greet(&restarted).is_err());
+        restarted.member_list.unmark_old_copy().unwrap();
+        assert!(!start(0).member_list.is_old_copy());
         node.shutdown().await;
     }
 

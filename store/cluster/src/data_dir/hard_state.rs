@@ -32,6 +32,10 @@ use tokio::time::Instant;
 use super::{damage_error, read_error, replace_file};
 use crate::NodeOpenError;
 
+/// Increment of a generation that was reported to peers. Other writes add 1, so an old copy cannot
+/// catch up by restarting while it is cut off.
+const REPORTED_GENERATION_STEP: u64 = 1 << 16;
+
 /// A Raft vote, ordered by term, then by node, with a committed vote above an uncommitted one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct SavedVote {
@@ -103,7 +107,7 @@ enum StoredHardState {
 /// Contents of the hard state file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HardState {
-    /// Number of times that the file has been written.
+    /// Counter that rises with each write of the file.
     pub(crate) generation: u64,
     /// Groups with a replica on this node.
     pub(crate) groups: BTreeMap<ShardId, GroupHardState>,
@@ -214,9 +218,9 @@ pub(crate) struct HardStateGuard {
     /// In-memory copy of the hard state. The lock is never held across disk I/O, because connection
     /// reader tasks need the generation.
     content: Mutex<HardState>,
-    /// Generation (write count) of the file when it was opened.
+    /// Generation of the file when it was opened.
     generation_at_open: u64,
-    /// Last generation (write count) that was reported to peers.
+    /// Last generation that was reported to peers.
     reported_generation: AtomicU64,
     written_at: Mutex<Instant>,
 }
@@ -241,12 +245,12 @@ impl HardStateGuard {
         self.content.lock().clone()
     }
 
-    /// Returns the current generation: the number of times that the file has been written.
+    /// Returns the current generation.
     pub(crate) fn generation(&self) -> u64 {
         self.content.lock().generation
     }
 
-    /// Generation (write count) of the file when it was opened. No earlier process has reported a
+    /// Generation of the file when it was opened. No earlier process has reported a
     /// higher generation.
     pub(crate) fn generation_at_open(&self) -> u64 {
         self.generation_at_open
@@ -341,7 +345,11 @@ impl HardStateGuard {
         let mut next = before.clone();
         change(&mut next);
         if next != before {
-            next.generation = before.generation + 1;
+            let reported = self.reported_generation.load(Ordering::Acquire);
+            next.generation = match reported > 0 && reported == before.generation {
+                true => before.generation + REPORTED_GENERATION_STEP,
+                false => before.generation + 1,
+            };
             replace_file(&self.path, &next.encode())?;
             *self.content.lock() = next;
             *self.written_at.lock() = Instant::now();
@@ -410,6 +418,23 @@ mod tests {
             (reopened.generation_at_open(), reopened.content()),
             (1, file.content())
         );
+    }
+
+    #[test]
+    fn isolated_copy_does_not_catch_up_by_restarting() {
+        let dir = tempfile::tempdir().unwrap();
+        let [original, copy] = ["original", "copy"].map(|name| dir.path().join(name));
+        replace_file(&original, &HardState::default().encode()).unwrap();
+        std::fs::copy(&original, &copy).unwrap();
+        let original = HardStateGuard::open(original).unwrap();
+        original.advance_generation().unwrap();
+        assert_eq!(original.report_generation(), 1);
+        original.advance_generation().unwrap();
+        for _ in 0..4 {
+            let restarted = HardStateGuard::open(copy.clone()).unwrap();
+            assert!(restarted.generation_at_open() < original.generation());
+            restarted.advance_generation().unwrap();
+        }
     }
 
     #[test]

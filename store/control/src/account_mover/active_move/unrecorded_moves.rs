@@ -25,6 +25,20 @@ fn is_served(stage: AccountMoveStage) -> bool {
     )
 }
 
+/// Returns the newest full copy of the account. Recovered shards can hold older ones at any stage.
+fn newest_copy(all: &[(ShardId, AccountMoveProgress)]) -> Option<(ShardId, AccountMoveProgress)> {
+    let rank = |stage: AccountMoveStage| match stage {
+        AccountMoveStage::Served => 4_u8,
+        AccountMoveStage::Copying(_) => 3,
+        AccountMoveStage::Fenced(_) => 2,
+        AccountMoveStage::Complete => 1,
+        _ => 0,
+    };
+    (all.iter().copied())
+        .filter(|(_, progress)| rank(progress.stage) > 0)
+        .max_by_key(|(_, progress)| (progress.token.move_id, rank(progress.stage)))
+}
+
 fn ignore_refusal(result: Result<(), MoveInterruption>) -> Result<(), MoveInterruption> {
     match result {
         Ok(()) | Err(MoveInterruption::Superseded | MoveInterruption::Refused(_)) => Ok(()),
@@ -88,25 +102,24 @@ impl ActiveMove<'_> {
         }
     }
 
-    /// Puts the account back into service if no shard serves it, and an unrecorded move left it
-    /// fenced on a shard that the directory does not name. The steps carry that move's token, so
-    /// after an interruption the next mover still recognises an unrecorded move.
+    /// Puts the account's newest copy into service if an unrecorded move left it offline on a shard
+    /// that the directory does not name. The steps carry that move's token, so after an
+    /// interruption the next mover still recognises an unrecorded move.
     async fn roll_back_lost_cutover(&self) -> Result<(), MoveInterruption> {
-        let mut all: Vec<(ShardId, AccountMoveProgress)> = Vec::new();
-        for (shard, _) in self.mover.directory.read(meta_query::shards()).await? {
-            let progress = self.progress(shard).await?;
-            all.extend(progress.map(|progress| (shard, progress)));
-        }
-        let fenced = (all.iter().copied())
-            .filter(|(_, progress)| matches!(progress.stage, AccountMoveStage::Fenced(_)))
-            .max_by_key(|(_, progress)| progress.token);
-        let Some((holder, lost)) = fenced else {
+        let all = self.progress_by_shard().await?;
+        let Some((holder, lost)) = newest_copy(&all) else {
             return Ok(());
         };
         if holder == self.account_move.from
             || !self.is_from_unrecorded_move(&lost)
-            || all.iter().any(|(_, progress)| is_served(progress.stage))
+            || is_served(lost.stage)
         {
+            return Ok(());
+        }
+        if lost.stage == AccountMoveStage::Complete {
+            // That move's source no longer has the data to roll back to.
+            self.run_lost_step(holder, lost.token, AccountMoveStep::Open)
+                .await?;
             return Ok(());
         }
         for (shard, AccountMoveProgress { token, .. }) in all {
@@ -184,9 +197,15 @@ impl ActiveMove<'_> {
         }
         // Another shard may have fenced newer data.
         self.roll_back_lost_cutover().await?;
-        for shard in self.other_shards().await? {
-            let progress = self.progress(shard).await?;
-            if progress.is_some_and(|progress| progress.stage == AccountMoveStage::Complete) {
+        let is_source_newest = |all: &[(ShardId, AccountMoveProgress)]| {
+            newest_copy(all).is_some_and(|(shard, _)| shard == self.account_move.from)
+        };
+        let all = self.progress_by_shard().await?;
+        if !is_source_newest(&all) {
+            return Ok(false);
+        }
+        for (shard, progress) in all {
+            if progress.stage == AccountMoveStage::Complete {
                 // The shard refuses if the account has since come online there.
                 ignore_refusal(
                     self.run_step_to_end(shard, account_move_step::discard())
@@ -194,21 +213,18 @@ impl ActiveMove<'_> {
                 )?;
             }
         }
-        Ok(self.other_serving_shard().await?.is_none())
+        let all = self.progress_by_shard().await?;
+        Ok(is_source_newest(&all))
     }
 
-    /// Finds another shard that serves the account. If there were several unrecorded moves, the
-    /// latest wins.
+    /// Finds another shard that serves the account's newest copy.
     async fn other_serving_shard(&self) -> Result<Option<ShardId>, MoveInterruption> {
-        let mut last: Option<(u64, ShardId)> = None;
-        for shard in self.other_shards().await? {
-            if let Some(progress) = self.progress(shard).await?
-                && is_served(progress.stage)
-            {
-                last = last.max(Some((progress.token.move_id, shard)));
-            }
-        }
-        Ok(last.map(|(_, shard)| shard))
+        let all = self.progress_by_shard().await?;
+        Ok(newest_copy(&all)
+            .filter(|(shard, progress)| {
+                *shard != self.account_move.from && is_served(progress.stage)
+            })
+            .map(|(shard, _)| shard))
     }
 
     /// True if the feature level allows the steps that repair unrecorded moves. Older versions do
@@ -218,11 +234,44 @@ impl ActiveMove<'_> {
         Ok(settings.feature_level >= Feature::UnrecordedMoves.level())
     }
 
-    async fn other_shards(&self) -> Result<Vec<ShardId>, MoveInterruption> {
-        let shards = self.mover.directory.read(meta_query::shards()).await?;
-        let shards = shards.into_iter().map(|(shard, _)| shard);
-        Ok(shards
-            .filter(|shard| *shard != self.account_move.from)
-            .collect())
+    /// Queries all shards. Each must answer, because any of them could have the newest copy.
+    async fn progress_by_shard(
+        &self,
+    ) -> Result<Vec<(ShardId, AccountMoveProgress)>, MoveInterruption> {
+        let mut all = Vec::new();
+        for (shard, _) in self.mover.directory.read(meta_query::shards()).await? {
+            let progress = self.progress(shard).await?;
+            all.extend(progress.map(|progress| (shard, progress)));
+        }
+        Ok(all)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mailrook_mailbox::AccountMoveStage::{Complete, Copying, Fenced, Incoming, Served};
+
+    use super::*;
+
+    #[test]
+    fn stale_copy_on_a_recovered_shard_is_not_adopted() {
+        let on = |shard: u32, (move_id, stage): (u64, AccountMoveStage)| {
+            let token = MoveFencingToken {
+                move_id,
+                takeover: 0,
+            };
+            (ShardId(shard), AccountMoveProgress { token, stage })
+        };
+        for (best, other) in [
+            ((2, Fenced(1)), (1, Served)),
+            ((2, Complete), (1, Fenced(1))),
+            ((1, Served), (1, Copying(1))),
+            ((1, Fenced(1)), (1, Complete)),
+            ((1, Served), (2, Incoming)),
+        ] {
+            let (best, other) = (on(1, best), on(2, other));
+            assert_eq!(newest_copy(&[best, other]), Some(best));
+            assert_eq!(newest_copy(&[other, best]), Some(best));
+        }
     }
 }
