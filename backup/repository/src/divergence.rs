@@ -8,13 +8,20 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ArchivedEntry, BackupError, BackupWriter, SnapshotSummary, follows_rollback,
-    latest::unless_damaged, repository::Repository, timeline_of,
+    ArchivedEntry, BackupError, BackupReader, BackupWriter, NearestRecoveryPoints, SnapshotSummary,
+    follows_rollback, latest::unless_damaged, recovery_points::position_in, repository::Repository,
+    timeline_of,
 };
 
 /// Start of the name of an empty file that keeps an abandoned history from being pruned. The time
 /// of that history's end follows.
 const ABANDONED_PREFIX: &str = "abandoned.";
+
+/// Like [`ABANDONED_PREFIX`], for a file that outlasts the dismissal and keeps nothing.
+const ROLLBACK_PREFIX: &str = "rollback.";
+
+/// Time after its end for which an abandoned history is still restored, as listed times are rounded.
+const ROUNDING_MS: i64 = 1000;
 
 /// Name of the file that stores the [`SkipCounts`].
 const SKIPS_FILE: &str = "removed/skips";
@@ -68,13 +75,14 @@ fn abandoned_file(end_ms: i64) -> String {
 impl Repository {
     /// See [`BackupWriter::abandoned_ends`].
     pub(crate) fn abandoned_ends(&self) -> Result<Vec<i64>, BackupError> {
+        self.marked_times(ABANDONED_PREFIX)
+    }
+
+    fn marked_times(&self, prefix: &str) -> Result<Vec<i64>, BackupError> {
         let files = self.storage.list("removed", "")?;
-        let ends = files.iter().filter_map(|file| {
-            file.name
-                .strip_prefix(ABANDONED_PREFIX)?
-                .parse::<i64>()
-                .ok()
-        });
+        let ends = files
+            .iter()
+            .filter_map(|file| file.name.strip_prefix(prefix)?.parse::<i64>().ok());
         Ok(ends.collect())
     }
 
@@ -98,6 +106,50 @@ impl Repository {
     fn diverged(&self) -> BackupError {
         let target = self.target().to_owned();
         BackupError::Diverged { target }
+    }
+}
+
+impl BackupReader {
+    /// Ends of all histories that rollbacks have abandoned, in Unix milliseconds.
+    pub fn rollback_ends(&self) -> Result<Vec<i64>, BackupError> {
+        self.repository().marked_times(ROLLBACK_PREFIX)
+    }
+
+    /// True if a rollback has followed `time_ms`, whether or not backups have resumed.
+    pub fn has_rollback_after(&self, time_ms: i64) -> Result<bool, BackupError> {
+        let ends = self.rollback_ends()?;
+        Ok(ends.iter().any(|end_ms| *end_ms >= time_ms)
+            || self.repository().storage.read(DIVERGED_FILE)?.is_some())
+    }
+
+    /// Fails if a rollback had abandoned the history of `base`, the last snapshot before `time_ms`.
+    pub(crate) fn check_not_abandoned(
+        &self,
+        snapshots: &[SnapshotSummary],
+        base: &SnapshotSummary,
+        time_ms: i64,
+    ) -> Result<(), BackupError> {
+        let next = snapshots.iter().find(|of| of.recovery_point_ms() > time_ms);
+        let continues_base = next.is_some_and(|next| {
+            let mut groups = next.groups.iter();
+            groups.all(|of| of.position.timeline() == position_in(base, of.group).timeline())
+        });
+        if time_ms == i64::MAX || continues_base {
+            return Ok(());
+        }
+        let period = base.recovery_point_ms()..time_ms.saturating_sub(ROUNDING_MS);
+        let ends = self.rollback_ends()?.into_iter();
+        let Some(end_ms) = ends.filter(|end_ms| period.contains(end_ms)).min() else {
+            return Ok(());
+        };
+        let nearest = NearestRecoveryPoints {
+            before_ms: Some(end_ms),
+            after_ms: next.map(SnapshotSummary::recovery_point_ms),
+        };
+        Err(BackupError::NoSnapshot(format!(
+            "the backup does not cover that time, because the server's data was rolled back. \
+             {nearest}. The first has the mail that the rollback lost"
+        )))
     }
 }
 
@@ -171,6 +223,7 @@ impl BackupWriter {
     /// Keeps the end of an abandoned history restorable, until its rollback is dismissed.
     pub fn hold_abandoned(&self, end_ms: i64) -> Result<(), BackupError> {
         let storage = &self.shared.repository.storage;
+        storage.write(&format!("removed/{ROLLBACK_PREFIX}{end_ms}"), Bytes::new())?;
         storage.write(&abandoned_file(end_ms), Bytes::new())
     }
 

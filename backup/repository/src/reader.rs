@@ -25,7 +25,7 @@ use crate::{
     scratch::ScratchSpace,
     secrets::{ObjectId, ObjectNames},
     storage,
-    timeline::{ForkCache, History, Timelines},
+    timeline::{ForkCache, History, Timelines, follows_rollback},
 };
 
 /// Number of record runs read in one batch.
@@ -129,6 +129,9 @@ impl BackupReader {
                 .filter(reaches)
                 .max_by_key(|one| one.time_ms),
         };
+        if let Some(base) = newest {
+            self.check_not_abandoned(&snapshots, base, time_ms)?;
+        }
         newest.cloned().ok_or_else(|| {
             BackupError::NoSnapshot(match oldest_ms {
                 None => "there is no complete backup yet: create one with `mailrook backup create`"
@@ -362,7 +365,9 @@ impl BackupReader {
             let index = first - 1;
             return Ok(Some(GroupPosition { index, ..position }));
         }
-        Ok(history.unreachable.and_then(|timeline| {
+        // After a rollback, the same account id can belong to another person.
+        let next = history.unreachable.filter(|of| !follows_rollback(*of));
+        Ok(next.and_then(|timeline| {
             let mut start = all.start_of(timeline)?;
             // The entries before the fork must not be applied twice.
             if let Some(shared) = self.forks.lock().get(&(group, timeline))?.shared {

@@ -145,6 +145,16 @@ pub(super) fn restore_references(
         }
         return Ok(report);
     }
+    if let Some(source) = restore.directory.source
+        && !accounts.is_empty()
+        && source.precedes_rollback()?
+    {
+        let note = "The server was rolled back since, and may have reused account IDs. Check other \
+                    users' shares and forwarding to the recreated accounts, and resend any mail \
+                    that is still queued for them: see `mailrook queue export`.";
+        report.notes.push(note.to_owned());
+        return Ok(report);
+    }
     for References {
         record, address, ..
     } in accounts

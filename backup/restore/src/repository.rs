@@ -443,7 +443,20 @@ impl GroupSource for RepositorySource {
             .snapshots()
             .map_err(|error| self.record(error))?;
         let mut older = snapshots.iter().rev().skip_while(|of| of.id != *id);
-        Ok(Some(Box::new(self.rebased(older.nth(1)))))
+        let (own, previous) = (older.next(), older.next());
+        let [start_ms, end_ms] =
+            [previous, own].map(|of| of.map_or(i64::MIN, SnapshotSummary::recovery_point_ms));
+        // Before a rollback, the same account id can belong to another person.
+        let rollbacks = self.reader.rollback_ends()?;
+        if rollbacks.iter().any(|ms| (start_ms..end_ms).contains(ms)) {
+            return Ok(None);
+        }
+        Ok(Some(Box::new(self.rebased(previous))))
+    }
+
+    fn precedes_rollback(&self) -> Result<bool, RestoreError> {
+        let base = self.reader.snapshot_before(self.until_ms())?;
+        Ok(self.reader.has_rollback_after(base.recovery_point_ms())?)
     }
 
     fn previous_period(&self) -> Result<Option<Period>, RestoreError> {

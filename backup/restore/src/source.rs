@@ -66,6 +66,11 @@ pub(super) trait GroupSource {
         Ok(None)
     }
 
+    /// True if the cluster was rolled back later, and so may have assigned the same ids again.
+    fn precedes_rollback(&self) -> Result<bool, RestoreError> {
+        Ok(false)
+    }
+
     /// Returns the period between the previous snapshot and this source's snapshot; `None` if there
     /// is no previous one.
     fn previous_period(&self) -> Result<Option<Period>, RestoreError> {

@@ -19,7 +19,7 @@ use super::{
     replicas::{BackedUpGroup, Replicas},
     rollback_guard::RollbackGuard,
     rollback_record::RollbackStage,
-    rollback_recovery::RollbackRecovery,
+    rollback_recovery::{RollbackRecovery, renew_moved},
     snapshot::own_first,
     worker::{ArchivedLog, GapCause},
 };
@@ -125,6 +125,10 @@ impl ArchiveState {
         let begun = Timestamp::now();
         let mut guard = RollbackGuard::open_unchecked(workers, replicas, job).await?;
         self.follow_repository(&guard).await?;
+        // A stalled move must not stop backups.
+        if let Err(error) = Box::pin(renew_moved(&mut guard)).await {
+            warn!(%error, "cannot renew the UIDVALIDITY of moved accounts after a rollback; will retry");
+        }
         guard.check_stage()?;
         Box::pin(self.recovery.answer_claim(&mut guard)).await?;
         if let RollbackStage::Resumed(time_ms) = guard.record.stage

@@ -12,7 +12,7 @@ use super::{
     error::ServiceError,
     job::BackupJob,
     log_comparison::{BackupEnd, Continuity},
-    rollback_step::RollbackStep,
+    rollback_step::{RollbackStep, StepReport},
     worker::{ArchivedLog, GroupProgress},
 };
 
@@ -78,7 +78,7 @@ pub enum BackupResponse {
     Group(GroupProgress),
     Log(ArchivedLog),
     Compared(Continuity),
-    SkipCount(u32),
+    Rollback(StepReport),
     Done,
     /// State of a snapshot run; `None` if the node does not know the run.
     Run(Option<Box<BackupRun>>),
@@ -111,10 +111,10 @@ calls! {
         BackupResponse::Compared(continuity) => continuity,
     }
 
-    /// Runs a step of the recovery from a rollback, and returns the group's earlier skip count.
-    pub fn run_rollback_step(shard: ShardId, step: RollbackStep) -> u32 {
+    /// Runs a step of the recovery from a rollback.
+    pub fn run_rollback_step(shard: ShardId, step: RollbackStep) -> StepReport {
         BackupRequest::Rollback { shard: shard.0, step };
-        BackupResponse::SkipCount(count) => count,
+        BackupResponse::Rollback(report) => report,
     }
 
     /// Discards the state of a snapshot run.

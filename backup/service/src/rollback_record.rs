@@ -9,7 +9,7 @@ use mailrook_store_api::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::error::ServiceError;
+use crate::{error::ServiceError, rollback_step::Mailboxes};
 
 /// Records by repository id.
 const RECORDS: Setting<BTreeMap<String, RollbackRecord>> =
@@ -27,6 +27,8 @@ pub struct RollbackRecord {
     pub since_ms: i64,
     /// Groups that have skipped their numbers.
     pub skipped: BTreeSet<u32>,
+    /// Mailboxes that still need a new UIDVALIDITY, because their account was being moved.
+    pub unrenewed: Mailboxes,
 }
 
 /// Stage of the recovery from a rollback.
@@ -89,8 +91,7 @@ mod tests {
 
     #[tokio::test]
     async fn deposed_coordinator_cannot_change_the_record() {
-        let stored =
-            r#"{"stage":{"resumed":4},"detected_ms":3,"skips":1,"since_ms":2,"skipped":[0]}"#;
+        let stored = r#"{"stage":{"resumed":4},"detected_ms":3,"skips":1,"since_ms":2,"skipped":[0],"unrenewed":[[5,1]]}"#;
         let resumed: RollbackRecord = serde_json::from_str(stored).unwrap();
         let (store, old) = (MemoryCluster::new(), RollbackRecord::default());
         old.replace(&store, "a", &resumed).await.unwrap();

@@ -17,7 +17,7 @@ use crate::{
     replicas::{BackedUpGroup, Replicas},
     rollback_guard::RollbackGuard,
     rollback_record::{RollbackRecord, RollbackStage},
-    rollback_step::RollbackStep,
+    rollback_step::{RollbackStep, StepReport},
 };
 
 /// Time for which a claim must stand: over two archiving rounds of the original.
@@ -157,7 +157,7 @@ async fn choose_skips(
         // Each quorum recovery in the abandoned history has skipped too.
         let abandoned = guard.backup_end(group.shard).await?.timeline().unwrap_or(0);
         let lost = recovery_count(abandoned).saturating_sub(recovery_count(group.timeline));
-        reserved = reserved.max(own.max(counts.reserved) + lost as u32 + 1);
+        reserved = reserved.max(own.skips.max(counts.reserved) + lost as u32 + 1);
     }
     let counts = SkipCounts { reserved, ..counts };
     guard
@@ -180,6 +180,7 @@ async fn skip_numbers(
         skips,
         since_ms,
         mut skipped,
+        mut unrenewed,
         ..
     } = guard.record.clone();
     let (mut shards, mut steps) = (Vec::new(), Vec::new());
@@ -195,14 +196,39 @@ async fn skip_numbers(
     }
     let results = join_all(steps).await;
     for (shard, result) in shards.into_iter().zip(&results) {
-        if result.is_ok() {
+        if let Ok(report) = result {
+            unrenewed.extend(report.unrenewed.iter().copied());
             skipped.insert(shard);
         }
     }
     guard
-        .update_record(move |record| record.skipped = skipped)
+        .update_record(move |record| {
+            record.skipped = skipped;
+            record.unrenewed = unrenewed;
+        })
         .await?;
     results.into_iter().try_for_each(|result| result.map(drop))
+}
+
+/// Renews the mailboxes that were being moved during the skip, wherever they are now served.
+pub async fn renew_moved(guard: &mut RollbackGuard<'_>) -> Result<(), TaskError> {
+    if guard.record.unrenewed.is_empty() {
+        return Ok(());
+    }
+    let groups = guard.replicas.groups().await?;
+    for group in &groups {
+        if group.shard == ShardId::META {
+            continue;
+        }
+        let step = RollbackStep::Renew(guard.record.unrenewed.clone());
+        let rest = run_step(guard.replicas, group, step).await?.unrenewed;
+        if rest != guard.record.unrenewed {
+            guard
+                .update_record(move |record| record.unrenewed = rest)
+                .await?;
+        }
+    }
+    Ok(())
 }
 
 /// Moves every backed-up group to a new timeline.
@@ -244,7 +270,7 @@ async fn run_step(
     replicas: &Replicas,
     group: &BackedUpGroup,
     step: RollbackStep,
-) -> Result<u32, TaskError> {
+) -> Result<StepReport, TaskError> {
     if group.leader == replicas.node.node_id() {
         return step.run(&replicas.node, group.shard).await;
     }

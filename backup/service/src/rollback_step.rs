@@ -1,13 +1,13 @@
 //! Steps of the recovery from a rollback that run on a group's leader. Each can be repeated.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use mailrook_backup::{first_term, follows_rollback, timeline_of};
 use mailrook_cluster::Node;
 use mailrook_kv::{KvError, ReadView};
-use mailrook_mailbox::{ShardCommand, mailboxes_with_uids_since, skip_count};
+use mailrook_mailbox::{ShardCommand, mailboxes_with_uids_since, serves_account, skip_count};
 use mailrook_store_api::meta::MetaCommand;
-use mailrook_types::ShardId;
+use mailrook_types::{AccountId, MailboxId, ShardId};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 use tracing::info;
@@ -17,8 +17,20 @@ use crate::error::TaskError;
 /// Number of account and client ids in one skip, as in a quorum recovery.
 const IDS_SKIPPED: u64 = 1_000_000;
 
+/// Mailboxes with their owners.
+pub type Mailboxes = BTreeSet<(AccountId, MailboxId)>;
+
+/// Result of a [`RollbackStep`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct StepReport {
+    /// The group's skip count before the step.
+    pub skips: u32,
+    /// Mailboxes that keep their UIDVALIDITY because the group does not serve their account.
+    pub unrenewed: Mailboxes,
+}
+
 /// Request to a group's leader.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RollbackStep {
     /// Changes nothing.
@@ -26,16 +38,18 @@ pub enum RollbackStep {
     /// Skips numbers until the group's count is `skips`. Then renews the UIDVALIDITY of each mailbox
     /// that has assigned UIDs after `since_ms`.
     Skip { skips: u32, since_ms: i64 },
+    /// Renews the UIDVALIDITY of those of these mailboxes that the shard serves.
+    Renew(Mailboxes),
     /// Starts a timeline above this one.
     LeaveTimeline(u64),
 }
 
 impl RollbackStep {
-    /// Runs the step, and returns the group's earlier skip count.
+    /// Runs the step.
     ///
     /// # Errors
     /// Fails unless this node is the group's leader.
-    pub async fn run(self, node: &Arc<Node>, shard: ShardId) -> Result<u32, TaskError> {
+    pub async fn run(self, node: &Arc<Node>, shard: ShardId) -> Result<StepReport, TaskError> {
         let group = node.group(shard).ok_or(TaskError::NoLeader(shard))?;
         group.read_barrier().await?;
         let is_meta = shard == ShardId::META;
@@ -43,6 +57,7 @@ impl RollbackStep {
             true => 0,
             false => read_state(node, shard, Box::new(skip_count)).await?,
         };
+        let mut unrenewed = Mailboxes::new();
         match self {
             RollbackStep::CountSkips => {}
             RollbackStep::Skip { skips, .. } if is_meta => {
@@ -57,13 +72,10 @@ impl RollbackStep {
                 }
                 let find = move |view: &dyn ReadView| mailboxes_with_uids_since(view, since_ms);
                 let mailboxes = read_state(node, shard, Box::new(find)).await?;
-                let renewed = mailboxes.len();
-                for (account, mailbox) in mailboxes {
-                    let renew = ShardCommand::RenewUidValidity { account, mailbox }.encode();
-                    group.propose(renew.into()).await?;
-                }
-                info!(%shard, renewed, "skipped UIDs after a rollback, and renewed UIDVALIDITY where needed");
+                info!(%shard, mailboxes = mailboxes.len(), "skipped UIDs after a rollback; renewing UIDVALIDITY where needed");
+                unrenewed = renew(node, shard, Mailboxes::from_iter(mailboxes)).await?;
             }
+            RollbackStep::Renew(mailboxes) => unrenewed = renew(node, shard, mailboxes).await?,
             RollbackStep::LeaveTimeline(abandoned) => {
                 if !is_meta {
                     // Dates the timeline of an idle shard after the end of the abandoned history.
@@ -74,8 +86,34 @@ impl RollbackStep {
                 node.raise_term(shard, first_term(timeline)).await?;
             }
         }
-        Ok(count)
+        Ok(StepReport {
+            skips: count,
+            unrenewed,
+        })
     }
+}
+
+/// Renews the UIDVALIDITY of the mailboxes that the shard serves, and returns the others.
+async fn renew(
+    node: &Arc<Node>,
+    shard: ShardId,
+    mailboxes: Mailboxes,
+) -> Result<Mailboxes, TaskError> {
+    let group = node.group(shard).ok_or(TaskError::NoLeader(shard))?;
+    let mut unrenewed = Mailboxes::new();
+    for (account, mailbox) in mailboxes {
+        let is_served = move |view: &dyn ReadView| serves_account(view, account);
+        if read_state::<bool>(node, shard, Box::new(is_served)).await? {
+            let command = ShardCommand::RenewUidValidity { account, mailbox }.encode();
+            group.propose(command.into()).await?;
+            // A move may have fenced the account just before the command.
+            if read_state::<bool>(node, shard, Box::new(is_served)).await? {
+                continue;
+            }
+        }
+        unrenewed.insert((account, mailbox));
+    }
+    Ok(unrenewed)
 }
 
 /// Timeline on which a rolled-back group continues. An interrupted attempt may have reached it.

@@ -658,7 +658,7 @@ impl BackupService {
                 BackupResponse::Compared(compared.await?)
             }
             BackupRequest::Rollback { shard, step } => {
-                BackupResponse::SkipCount(step.run(&self.replicas.node, ShardId(shard)).await?)
+                BackupResponse::Rollback(step.run(&self.replicas.node, ShardId(shard)).await?)
             }
             BackupRequest::End { run } => {
                 let own = [self.workers.own_id];

@@ -48,6 +48,11 @@ impl Site {
 
     fn start_on(mut machines: Machines) -> Site {
         machines.start(1);
+        Site::fill(machines)
+    }
+
+    /// Like [`Site::start`], on a first machine that is already running.
+    fn fill(machines: Machines) -> Site {
         let node = &machines.nodes[0];
         node.done(&["domain", "add", "example.test"]);
         for user in USERS {

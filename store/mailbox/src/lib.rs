@@ -76,4 +76,4 @@ pub use replay::{
 pub use state_machine::ShardStateMachine;
 pub use stored_chunk::{chunk_part_keys, get as read_stored_chunk};
 pub use table_index::has_table_index;
-pub use uid_reuse::{mailboxes_with_uids_since, skip_count};
+pub use uid_reuse::{mailboxes_with_uids_since, serves_account, skip_count};

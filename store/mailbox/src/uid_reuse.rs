@@ -22,7 +22,7 @@ pub fn skip_count(view: &dyn ReadView) -> Result<u32, KvError> {
 }
 
 /// Lists the mailboxes whose last message was saved after the log time `since_ms`. A reused UID
-/// whose message is gone again misleads no client.
+/// whose message is gone again misleads no client. Includes accounts that are fenced for a move.
 pub fn mailboxes_with_uids_since(
     view: &dyn ReadView,
     since_ms: i64,
@@ -49,15 +49,26 @@ pub fn mailboxes_with_uids_since(
     Ok(found)
 }
 
+/// True if the account belongs to this shard, and is not fenced for a move.
+pub fn serves_account(view: &dyn ReadView, account: AccountId) -> Result<bool, KvError> {
+    match view.get(KeySpace::Index, &key::account(account))? {
+        Some(record) => Ok(!AccountRecord::decode(&record)?.is_moved_or_moving()),
+        None => Ok(false),
+    }
+}
+
 /// Applies [`RenewUidValidity`](crate::ShardCommand::RenewUidValidity).
 pub(crate) fn renew_uid_validity(
     tx: &mut ShardTransaction<'_>,
     account: AccountId,
     mailbox: MailboxId,
 ) -> Result<(), KvError> {
-    let Some(mut account) = tx.account(account)?.filter(|of| assigns_uids(&of.record)) else {
+    let Some(mut account) = tx.account(account)? else {
         return Ok(());
     };
+    if !assigns_uids(&account.record) || account.record.is_moved_or_moving() {
+        return Ok(());
+    }
     let Ok(mut mailbox) = split_refusal(MailboxEdit::open(&account, mailbox))? else {
         return Ok(());
     };
@@ -76,10 +87,10 @@ pub(crate) fn renew_uid_validity(
     Ok(())
 }
 
-/// False if the account is not served here, or takes its UIDs from the source of a migration.
+/// False if the account is not complete here, or takes its UIDs from the source of a migration.
 fn assigns_uids(account: &AccountRecord) -> bool {
     account.status == AccountStatus::Live
-        && !account.is_moved_or_moving()
+        && account.last_move.is_none_or(|last| !last.is_partial())
         && account.adoption.period().is_none()
 }
 
@@ -111,7 +122,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        ShardCommand,
+        AccountMoveStep, MoveFencingToken, ShardCommand,
         testing::{ACCOUNT, INBOX, World},
     };
 
@@ -147,6 +158,32 @@ mod tests {
         assert!(after.highest_modseq > before.highest_modseq);
         assert_eq!(world.index(INBOX), messages);
         World::empty().apply(&RENEW);
+    }
+
+    #[test]
+    fn fenced_account_is_listed_and_renewed_once_it_is_served() {
+        let mut world = World::new();
+        world.append(1);
+        let before = world.status(INBOX).uid_validity;
+        let by = MoveFencingToken {
+            move_id: 1,
+            takeover: 0,
+        };
+        let start = AccountMoveStep::StartCopyRound {
+            round: 1,
+            noted_from: 1,
+        };
+        world.moving(by, start).unwrap();
+        world.moving(by, AccountMoveStep::Fence).unwrap();
+        let found = mailboxes_with_uids_since(&world.store.snapshot(), -1).unwrap();
+        assert_eq!(found, [(ACCOUNT, INBOX)]);
+        assert!(!serves_account(&world.store.snapshot(), ACCOUNT).unwrap());
+        world.apply(&RENEW);
+        world.moving(by, AccountMoveStep::Return).unwrap();
+        assert_eq!(world.status(INBOX).uid_validity, before);
+        assert!(serves_account(&world.store.snapshot(), ACCOUNT).unwrap());
+        world.apply(&RENEW);
+        assert_ne!(world.status(INBOX).uid_validity, before);
     }
 
     #[test]

@@ -159,6 +159,7 @@ impl Scenario {
             group.apply(entry.time_ms, entry.command.to_vec());
         }
         group.log = kept.to_vec();
+        self.cluster.time_ms += 60_000;
         for number in 0..unnoticed {
             let subject = format!("unnoticed {number}");
             self.cluster.deliver(&self.accounts[0], &subject);
@@ -445,4 +446,41 @@ fn abandoned_history_is_pruned_only_after_its_dismissal() {
     let catalog = BackupCatalog::open(&scenario.target).unwrap();
     assert_eq!(catalog.dismiss_rollbacks().unwrap(), 1);
     assert_eq!(prune().snapshots, 1);
+}
+
+#[test]
+fn time_between_a_rollback_and_its_snapshot_is_refused() {
+    let mut scenario = Scenario::new(0);
+    scenario.deliver(0);
+    let end_ms = scenario.roll_back(1);
+    let catalog = BackupCatalog::open(&scenario.target).unwrap();
+    catalog.dismiss_rollbacks().unwrap();
+    let at = Some(Timestamp(end_ms + 30_000));
+    let opened = RepositorySource::open(&scenario.target, &scenario.identity, at);
+    let error = opened.err().unwrap().to_string();
+    assert!(
+        error.contains(&mailrook_backup::exact_time(end_ms)),
+        "{error}"
+    );
+}
+
+#[test]
+fn salvage_does_not_cross_a_rollback() {
+    let mut scenario = Scenario::new(0);
+    scenario.deliver(0);
+    let end_ms = scenario.roll_back(1);
+    scenario.deliver(0);
+    scenario.archive();
+    assert!(scenario.open(end_ms).precedes_rollback().unwrap());
+    let source = scenario.open(scenario.cluster.time_ms);
+    assert!(!source.precedes_rollback().unwrap());
+    assert!(source.older().unwrap().is_none());
+
+    let abandoned = source.rewound(Timestamp(end_ms), &|_| {}).unwrap();
+    let shard = scenario.accounts[0].shard;
+    let mut position = abandoned.position(shard).unwrap();
+    while let Some(next) = abandoned.skip_damage(shard, position).unwrap() {
+        assert_eq!(timeline_of(next.term), 0);
+        position = next;
+    }
 }

@@ -75,7 +75,23 @@ impl Site {
 
 #[test]
 fn rollback_starts_a_timeline_and_keeps_both_histories() {
-    let mut site = Site::start();
+    let mut machines = Machines::new(1);
+    let node = &mut machines.nodes[0];
+    let config = fs::read_to_string(node.config()).unwrap();
+    let standalone = config.split_once("[cluster]").unwrap().0;
+    fs::write(node.config(), standalone).unwrap();
+    node.serve();
+    node.until_ready();
+    check_rollback(Site::fill(machines));
+}
+
+#[test]
+#[ignore = "needs --system"]
+fn rollback_of_a_cluster_keeps_both_histories() {
+    check_rollback(Site::start());
+}
+
+fn check_rollback(mut site: Site) {
     let [data, old, away] = ["n1", "old-copy", "away"].map(|name| site.machines.data(name));
     site.machines.nodes[0].stop();
     copy(&data, &old);
@@ -139,6 +155,18 @@ fn clone_is_reported_and_never_supersedes_the_original() {
     until_reported(&clone, "another copy of this server");
     clone.refused(&["backup", "create"]);
     site.expect_complete(&site.key);
+
+    // The refused copy may be the one that the administrator keeps.
+    let config = fs::read_to_string(clone.config()).unwrap();
+    fs::write(clone.config(), config.replace("/backup\"", "/new-backup\"")).unwrap();
+    clone.done(&["reload"]);
+    until("backups in the new repository", || {
+        let status = clone.json(&["status", "--json"])?["backup"].take();
+        let has_resumed = status["diverged"] == false && status["run"].is_null();
+        (has_resumed && clone.run(&["backup", "verify"]).0 == 0)
+            .then_some(())
+            .ok_or(status.to_string())
+    });
 }
 
 #[test]
