@@ -221,7 +221,7 @@ fn judge_rollbacks(notes: &mut FindingsBuilder, backup: &BackupStatus) {
         "The server's data was rolled back. Mail that it lost is still in the backup.",
         format!(
             "For each domain, run {}. Then run `mailrook backup dismiss-rollback`. For queued mail \
-             and revoked access, see docs/guides/operations/backup.md.",
+             and revoked access, see docs/guides/operations/vm-snapshots.md.",
             Vec::from_iter(backup.abandoned.iter().map(restore)).join(" and ")
         ),
     );
