@@ -49,9 +49,14 @@ impl Run {
             ));
         }
 
+        // Cached replies last a day of log time, so no retry may span the jump: clients restart with the nodes.
+        stop.store(true, Ordering::Relaxed);
+        self.until(2_000, |_| false);
         for id in self.world.ids() {
             self.world.crash(id, 100);
         }
+        let stop = Arc::new(AtomicBool::new(false));
+        self.load(&accounts, &stop);
         if !self.until(RECOVERED_MAX_MS, |run| {
             run.is_whole() && run.logs_ahead() > 0
         }) {
