@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use mailrook_sieve::{CompileOptions, compile};
-use mailrook_store_api::{meta::meta_list, shard::SieveSnapshot};
+use mailrook_store_api::shard::SieveSnapshot;
 use mailrook_types::Address;
 
 use super::{
@@ -17,32 +17,20 @@ use super::{
 #[derive(Default)]
 pub(super) struct Redirects {
     targets: BTreeSet<Address>,
-    /// Other words of scripts that compute targets. Each may be a local part.
-    words: BTreeSet<String>,
+    /// True if a target is known only at delivery, and so could be anyone.
+    is_computed: bool,
 }
 
 impl Redirects {
-    /// Finds the targets of one script. If it may compute them, each address in its text counts.
+    /// Finds the targets of one script.
     pub(super) fn of_script(text: &[u8]) -> Redirects {
         let script = compile(text, &CompileOptions::default()).unwrap_or_default();
-        let mut targets = Vec::from_iter(script.redirects().iter().map(|(_, to)| to.as_str()));
-        let text = String::from_utf8_lossy(text).to_ascii_lowercase();
-        let mut words = BTreeSet::new();
-        if text.contains("mailto:") || text.contains("redirect") && text.contains("${") {
-            let all = Vec::from_iter(
-                text.split(|c: char| c.is_whitespace() || "\"\\<>,;:?=&".contains(c)),
-            );
-            targets.extend(all.iter().copied().filter(|word| word.contains('@')));
-            if text.contains("${") {
-                let parts = all
-                    .into_iter()
-                    .filter(|of| of.contains("${") || !of.contains('@'));
-                words.extend(parts.flat_map(|of| of.split(['@', '+'])).map(str::to_owned));
-            }
-        }
+        let targets = script.targets();
         let parse = |target: &str| Address::parse_lenient(target).ok();
-        let targets = targets.into_iter().filter_map(parse).collect();
-        Redirects { targets, words }
+        Redirects {
+            is_computed: targets.is_none(),
+            targets: targets.into_iter().flatten().filter_map(parse).collect(),
+        }
     }
 
     /// Finds the targets of the active script and, if it includes any, of all others.
@@ -58,31 +46,23 @@ impl Redirects {
         for (_, text) in &past.texts {
             let found = Redirects::of_script(text);
             all.targets.extend(found.targets);
-            all.words.extend(found.words);
+            all.is_computed |= found.is_computed;
         }
         all
     }
 
-    /// Returns a target that has a new recipient. A dry run checks only existing accounts and
-    /// aliases, because the others may return.
-    pub(super) fn changed_target(
+    /// Returns the reason why the script must not run without a review. A dry run checks only
+    /// existing accounts and aliases, because the others may return.
+    pub(super) fn review_reason(
         &self,
         restore: &AccountRestore<'_>,
-    ) -> Result<Option<Address>, RestoreError> {
-        let mut targets = self.targets.clone();
-        if !self.words.is_empty() {
-            let accounts = restore.directory.accounts()?.into_iter();
-            let aliases = restore
-                .directory
-                .list(meta_list::aliases(None))?
-                .into_iter();
-            let names = accounts
-                .map(|of| of.address)
-                .chain(aliases.map(|of| of.address));
-            targets.extend(
-                names.filter(|of| self.words.contains(&of.local.as_str().to_ascii_lowercase())),
-            );
+    ) -> Result<Option<String>, RestoreError> {
+        if self.is_computed {
+            return Ok(Some(
+                "a redirect or notify target has a variable".to_owned(),
+            ));
         }
+        let mut targets = self.targets.clone();
         if targets.is_empty() {
             return Ok(None);
         }
@@ -90,7 +70,7 @@ impl Redirects {
         targets.retain(|to| !restore.dry_run || counterparts.live_name(to).is_some());
         for target in &targets {
             if counterparts.recipients(target)? == Recipients::New {
-                return Ok(Some(target.clone()));
+                return Ok(Some(format!("{target} has new recipients")));
             }
         }
         Ok(None)
@@ -102,14 +82,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn literal_computed_and_notified_targets_are_found() {
+    fn literal_targets_are_found() {
         for text in [
             r#"if address "from" "ann@a.test" { redirect "bob@a.test"; }"#,
-            r#"require "variables"; set "to" "bob@a.test"; redirect "${to}";"#,
+            r#"require "variables"; set "a" "${b}"; redirect "bob@a.test";"#,
             r#"require "enotify"; notify "mailto:bob@a.test?subject=new";"#,
+            r#"require "enotify"; notify "mailto:%62ob@a.test";"#,
+            r#"require "notify"; notify :method "mailto" :options "bob@a.test";"#,
         ] {
-            let found = Vec::from_iter(Redirects::of_script(text.as_bytes()).targets);
-            assert_eq!(found, [Address::parse("bob@a.test").unwrap()], "{text}");
+            let found = Redirects::of_script(text.as_bytes());
+            assert!(!found.is_computed, "{text}");
+            let targets = Vec::from_iter(found.targets);
+            assert_eq!(targets, [Address::parse("bob@a.test").unwrap()], "{text}");
+        }
+    }
+
+    #[test]
+    fn computed_targets_are_recognised() {
+        for text in [
+            r#"set "a" "b"; redirect "${a}ob@a.test";"#,
+            r#"if header :matches "subject" "*" { redirect "${1}"; }"#,
+            r#"require "enotify"; notify "${uri}";"#,
+            r#"require "notify"; notify :method "mailto" :options "${to}";"#,
+        ] {
+            let text = format!(r#"require "variables"; {text}"#);
+            assert!(Redirects::of_script(text.as_bytes()).is_computed, "{text}");
         }
     }
 }

@@ -110,9 +110,9 @@ impl References {
             return Ok(());
         }
         let what = format!("{name:?} as the active Sieve script of {user}");
-        if let Some(to) = self.redirects.changed_target(restore)? {
+        if let Some(reason) = self.redirects.review_reason(restore)? {
             report.notes.push(format!(
-                "Not restored, because {to} has new recipients: {what}. Review it, then run \
+                "Not restored, because {reason}: {what}. Review it, then run \
                  `mailrook sieve activate`."
             ));
             return Ok(());

@@ -97,11 +97,11 @@ impl SieveTransfer<'_> {
             if name != info.name {
                 what += &format!(" as {name:?}, alongside the newer script");
             } else if !self.is_new
-                && let Some(to) = Redirects::of_script(text).changed_target(self.restore)?
+                && let Some(reason) = Redirects::of_script(text).review_reason(self.restore)?
             {
                 // The active script may include the original name.
                 name = suffixed_name(&name, &hex(info.digest));
-                what += &format!(" as {name:?}, because {to} has new recipients");
+                what += &format!(" as {name:?}, because {reason}");
             }
             let (target, script) = (self.target, STANDARD.encode(text));
             self.report.creates = true;
@@ -121,11 +121,11 @@ impl SieveTransfer<'_> {
         let (restore, record, target) = (self.restore, self.record, self.target);
         // It is then activated with the references, because a target may be restored next.
         if self.is_new
-            && let Some(to) = Redirects::of_active_script(past).changed_target(restore)?
+            && let Some(reason) = Redirects::of_active_script(past).review_reason(restore)?
         {
             if restore.dry_run {
                 self.report.notes.push(format!(
-                    "Would stay inactive, because {to} has new recipients: Sieve script {:?}.",
+                    "Would stay inactive, because {reason}: Sieve script {:?}.",
                     info.name
                 ));
             }
@@ -299,8 +299,8 @@ pub(super) fn restore_domain_scripts(
             Some(now) if now.digest == blake3::hash(&script.text).to_string() => continue,
             Some(_) => "Changed since the backup, and left unchanged",
             None if restore.dry_run => {
-                match Redirects::of_script(&script.text).changed_target(restore)? {
-                    Some(_) => "Would not be restored, because a target has new recipients",
+                match Redirects::of_script(&script.text).review_reason(restore)? {
+                    Some(_) => "Would not be restored, because a target may have new recipients",
                     None => "Missing",
                 }
             }
@@ -319,7 +319,7 @@ pub(super) fn restore_domain_scripts(
 }
 
 /// Adds the scripts that [`restore_domain_scripts`] has returned. A domain has no inactive scripts,
-/// so one that still has new recipients is reported with its text.
+/// so one that still needs a review is reported with its text.
 pub(super) fn restore_deferred_scripts(
     restore: &AccountRestore<'_>,
     domain: &Domain,
@@ -327,10 +327,10 @@ pub(super) fn restore_deferred_scripts(
     losses: &mut Losses,
 ) -> Result<(), RestoreError> {
     for script in scripts {
-        if let Some(to) = put_domain_script(restore, domain, &script, losses)? {
+        if let Some(reason) = put_domain_script(restore, domain, &script, losses)? {
             let (name, text) = (&script.name, String::from_utf8_lossy(&script.text));
             let loss = format!(
-                "Sieve script {name:?}, because {to} has new recipients. Review it, and add it \
+                "Sieve script {name:?}, because {reason}. Review it, and add it \
                  with `mailrook sieve put`: {text:?}"
             );
             losses.add(domain, loss);
@@ -339,15 +339,15 @@ pub(super) fn restore_deferred_scripts(
     Ok(())
 }
 
-/// Stores a script, or else returns a target of it that has new recipients.
+/// Stores a script, or else returns the reason why it needs a review.
 fn put_domain_script(
     restore: &AccountRestore<'_>,
     domain: &Domain,
     script: &SharedScript,
     losses: &mut Losses,
-) -> Result<Option<Address>, RestoreError> {
-    if let Some(to) = Redirects::of_script(&script.text).changed_target(restore)? {
-        return Ok(Some(to));
+) -> Result<Option<String>, RestoreError> {
+    if let Some(reason) = Redirects::of_script(&script.text).review_reason(restore)? {
+        return Ok(Some(reason));
     }
     let what = format!("Sieve script {:?} of {domain}", script.name);
     let owner = ScriptOwner::Domain(domain.clone());

@@ -33,6 +33,8 @@ pub struct Script {
     pub(crate) includes: Vec<ScriptRef>,
     pub(crate) required_includes: Vec<(u32, ScriptRef)>,
     pub(crate) redirects: Vec<(u32, String)>,
+    pub(crate) notified: Vec<String>,
+    pub(crate) has_computed_target: bool,
     pub(crate) needs_body: bool,
     pub(crate) memory_bytes: usize,
 }
@@ -57,6 +59,13 @@ impl Script {
     /// forbidden target can be refused on upload.
     pub fn redirects(&self) -> &[(u32, String)] {
         &self.redirects
+    }
+
+    /// Returns the targets of all `redirect` and `notify` commands; `None` if one has a variable.
+    pub fn targets(&self) -> Option<Vec<&str>> {
+        let redirected = self.redirects.iter().map(|(_, to)| to);
+        let all = redirected.chain(&self.notified).map(String::as_str);
+        (!self.has_computed_target).then(|| all.collect())
     }
 
     /// True if the script may read more than the header. The scripts that it includes do not count.

@@ -86,6 +86,7 @@ impl Compiler<'_> {
         {
             self.script.redirects.push((line, target));
         }
+        self.script.has_computed_target |= address.literal().is_none();
         let copy = arguments.has_tag("copy");
         Ok(ActionCommand::Redirect { address, copy })
     }
@@ -150,6 +151,10 @@ impl Compiler<'_> {
             }
         }
         notify.method = self.checked_text(arguments, "the method", parse_method)?;
+        match notify.method.literal().map(parse_method) {
+            Some(Ok(uri)) => self.script.notified.extend([uri.to, uri.cc].concat()),
+            _ => self.script.has_computed_target = true,
+        }
         Ok(notify)
     }
 
@@ -175,6 +180,12 @@ impl Compiler<'_> {
                 "message" => notify.message = Some(self.text(arguments, "the message")?),
                 _ if PRIORITIES.contains(&tag) => {}
                 _ => return Err(arguments.unknown_tag()),
+            }
+        }
+        for recipient in &notify.recipients {
+            match recipient.literal().map(parse_outgoing) {
+                Some(Ok(to)) => self.script.notified.push(to),
+                _ => self.script.has_computed_target = true,
             }
         }
         notify.importance = priority(arguments)?;

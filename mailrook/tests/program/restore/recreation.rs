@@ -316,8 +316,7 @@ fn repeated_restore_gives_nothing_to_successors_or_revoked_grantees() {
          share add alice@example.test bob@example.test read --mailbox Staff
          account forward set alice@example.test team@example.test desk@example.test",
     );
-    let script = r#"require "variables"; set "to" "cy"; redirect "${to}@example.test";"#;
-    put_script(node, USER, "rules", script);
+    put_script(node, USER, "rules", r#"redirect "cy@example.test";"#);
     let lines = format!(
         "{back_up}
          account remove alice@example.test --yes
@@ -367,4 +366,18 @@ fn repeated_restore_gives_nothing_to_successors_or_revoked_grantees() {
         aliases.contains("info@") && !aliases.contains("board@"),
         "{aliases}"
     );
+}
+
+#[test]
+fn script_with_a_computed_target_returns_inactive() {
+    let mut machines = Machines::new(1);
+    let (back_up, from) = start(&mut machines);
+    let node = &machines.nodes[0];
+    let script = r#"require "variables"; set "a" "c"; redirect "${a}y@example.test";"#;
+    put_script(node, USER, "rules", script);
+    run(node, &format!("{back_up}\naccount remove {USER} --yes"));
+    let said = run(node, &format!("restore account {USER} {from}"));
+    assert!(said.contains("target has a variable"), "{said}");
+    let sieve = super::sieve(node);
+    assert_eq!(sieve["scripts"][0]["active"], false, "{sieve}");
 }
