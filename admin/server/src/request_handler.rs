@@ -490,6 +490,9 @@ impl RequestHandler {
                     // Ignore errors: the account is already removed, and a leftover record takes
                     // only a few bytes.
                     let _ = self.forget_placed_by(record.id).await;
+                    if let Err(error) = self.record_last_owner(&record).await {
+                        tracing::warn!(%error, "cannot record the removal for a later restore");
+                    }
                     if let Some(migrations) = self.host.migrations() {
                         // After an error, the migration's next pass erases it.
                         let _ = migrations.forget(record.id).await;

@@ -57,7 +57,7 @@ fn refused(refusal: CommandRefusal) -> AdminError {
 }
 
 /// Name of the directory setting that holds the id of the account restored from `origin`.
-fn origin_setting(origin: &str) -> String {
+pub(super) fn origin_setting(origin: &str) -> String {
     format!("restored-{origin}")
 }
 

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 use mailrook_admin_api::{RestoreReply, RestoredAccount, ShareGrantee};
 use mailrook_store_api::{
     ShareAudience, SharingOwners,
-    meta::{AccountRecord, RecipientResolution},
+    meta::{AccountRecord, MetaCommand, RecipientResolution},
     restored_accounts,
     shard::{AclGrantee, MailboxRef},
 };
@@ -17,19 +17,58 @@ use mailrook_types::{AccountId, Address, Feature, Rights};
 use super::{
     quota::{ShardTask, run_on_shards},
     request_handler::{AdminError, PAGE, RequestHandler},
+    restore::origin_setting,
 };
 
 /// Timeout for one account's forwarding: longer than a failover.
 const ACCOUNT_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Name of the directory setting that holds the origin (ID and creation time) of a removed account.
+/// After a rollback, a backup can have another account with the same ID.
+fn last_owner_setting(id: AccountId) -> String {
+    format!("removed-{id}")
+}
+
 impl RequestHandler {
+    pub(super) async fn record_last_owner(
+        &self,
+        removed: &AccountRecord,
+    ) -> Result<(), AdminError> {
+        let name = last_owner_setting(removed.id);
+        let value = Some(format!("{}-{}", removed.id, removed.created.0).into_bytes());
+        self.change(MetaCommand::PutSetting { name, value }).await?;
+        Ok(())
+    }
+
+    /// True if `user` was restored from the last owner of an ID; `None` if that owner is unknown.
+    async fn is_last_owner(
+        &self,
+        removed: AccountId,
+        user: AccountId,
+    ) -> Result<Option<bool>, AdminError> {
+        let Some(origin) = self.directory.setting(&last_owner_setting(removed)).await? else {
+            return Ok(None);
+        };
+        let name = origin_setting(&String::from_utf8_lossy(&origin));
+        let restored = self.directory.setting(&name).await?;
+        Ok(Some(restored == Some(user.to_string().into_bytes())))
+    }
+
     pub(super) async fn rebind_shares(
         &self,
         removed: u64,
         user: &AccountRecord,
     ) -> Result<RestoreReply, AdminError> {
         let removed = self.require_removed(removed).await?;
-        restored_accounts::link(&*self.directory, removed, user.id).await?;
+        match self.is_last_owner(removed, user.id).await? {
+            Some(true) => restored_accounts::link(&*self.directory, removed, user.id).await?,
+            Some(false) => {
+                return Err(AdminError::Refused(format!(
+                    "another account has had the ID {removed} since the backup"
+                )));
+            }
+            None => {}
+        }
         let (mut references, next) = (Vec::new(), None);
         if self.mailstore.has_feature(Feature::Sharing).await? {
             let index =
@@ -52,7 +91,10 @@ impl RequestHandler {
         let mut ids = BTreeMap::new();
         for RestoredAccount { removed, user } in accounts {
             let removed = self.require_removed(removed).await?;
-            ids.insert(removed, self.known_account(&user).await?.id);
+            let user = self.known_account(&user).await?.id;
+            if self.is_last_owner(removed, user).await? != Some(false) {
+                ids.insert(removed, user);
+            }
         }
         let records = self.account_records(None, after, PAGE).await?;
         let mut tasks: Vec<ShardTask<'_, Vec<Address>>> = Vec::new();

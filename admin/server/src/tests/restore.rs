@@ -277,13 +277,13 @@ async fn setting_returns_once_for_each_recreated_object() {
 async fn restored_account_takes_over_the_id_but_resumes_no_script() {
     let server = with_account().await;
     let user = Address::parse(USER).unwrap();
-    let old = server
+    let record = server
         .twin
         .account_by_address(&user)
         .await
         .unwrap()
-        .unwrap()
-        .id;
+        .unwrap();
+    let old = record.id;
     for request in [
         json!({"command": "account-remove", "address": USER}),
         json!({"command": "account-add", "address": USER, "password": null}),
@@ -291,7 +291,18 @@ async fn restored_account_takes_over_the_id_but_resumes_no_script() {
     ] {
         server.ask(request).await;
     }
+    // An earlier owner of the ID, from before a rollback, gets nothing.
+    let origin = format!("{old}-{}", record.created.0 - 1);
+    step(&server, RestoreStep::MarkRestored { origin }).await;
+    let rebind = AdminRequest::Restore {
+        user: user.clone(),
+        step: RestoreStep::RebindShares { removed: old.0 },
+    };
+    server.client.call(&rebind).await.unwrap_err();
     assert!(current_account(&server.twin, old).await.unwrap().is_none());
+
+    let origin = format!("{old}-{}", record.created.0);
+    step(&server, RestoreStep::MarkRestored { origin }).await;
     step(&server, RestoreStep::RebindShares { removed: old.0 }).await;
     let new = current_account(&server.twin, old)
         .await
