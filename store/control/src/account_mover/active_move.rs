@@ -2,6 +2,7 @@
 
 mod body_reader;
 mod copy;
+mod rolled_back_source;
 mod unrecorded_moves;
 
 use std::{pin::pin, sync::Arc, time::Duration};
@@ -156,6 +157,9 @@ impl<'m> ActiveMove<'m> {
     /// Copies the account while it remains online, and returns the number of the final round.
     /// Returns `None` if the account is already on the target shard.
     async fn copy_while_served(&mut self) -> Result<Option<u32>, MoveInterruption> {
+        if self.is_source_rolled_back().await? {
+            return Err(MoveInterruption::Abandon(self.rollback_cause()));
+        }
         let first = match self.progress(self.account_move.from).await? {
             Some(AccountMoveProgress { token: by, stage })
                 if by.move_id == self.fencing_token.move_id =>
@@ -331,7 +335,8 @@ impl<'m> ActiveMove<'m> {
     /// Applies the outcome of a committed or abandoned move to both shards.
     async fn carry_out_decision(&mut self) -> Result<(), MoveInterruption> {
         let abandoned = matches!(self.account_move.state, AccountMoveState::Abandoned(_));
-        if abandoned && self.account_move.doubtful {
+        let keeps_both = abandoned && self.is_source_rolled_back().await?;
+        if abandoned && self.account_move.doubtful && !keeps_both {
             self.resolve_doubt().await?;
         }
         match &self.account_move.state {
@@ -354,6 +359,11 @@ impl<'m> ActiveMove<'m> {
                     self.run_step_to_end(self.account_move.from, account_move_step::drop())
                         .await,
                 )?;
+            }
+            // The stages stay as they are, so that the next move finds the conflict too.
+            AccountMoveState::Abandoned(_) if keeps_both => {
+                let cause = self.rollback_cause();
+                tracing::error!(account = self.account().0, cause, "abandoned a move");
             }
             AccountMoveState::Abandoned(cause) => {
                 tracing::warn!(
@@ -516,6 +526,9 @@ impl<'m> ActiveMove<'m> {
         step: AccountMoveStep,
         cursor: Vec<u8>,
     ) -> Result<AccountMoveReply, MoveInterruption> {
+        if cursor.is_empty() && matches!(step, AccountMoveStep::Begin | AccountMoveStep::Discard) {
+            self.warn_of_complete_copy(shard).await?;
+        }
         let command = shard_command::move_account(AccountMoveCommand {
             account: self.account(),
             token: self.fencing_token,

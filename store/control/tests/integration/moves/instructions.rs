@@ -672,3 +672,57 @@ async fn account_is_adopted_from_the_intermediate_shard_of_two_lost_moves() {
     }
     scene.verify().await;
 }
+
+/// Access to shards that report the stage before their fence, as they do after a rollback.
+struct LostFence(StoreClient);
+
+impl ShardClient for LostFence {
+    fn shard_command(&self, shard: ShardId, command: ShardCommand) -> StoreFuture<'_, ShardReply> {
+        self.0.shard_command(shard, command)
+    }
+
+    fn shard_query(&self, shard: ShardId, query: ShardQuery) -> StoreFuture<'_, ShardAnswer> {
+        async move {
+            let mut answer = ShardClient::shard_query(&self.0, shard, query).await;
+            if let Ok(ShardAnswer::AccountMoveProgress(Some(progress))) = &mut answer
+                && let AccountMoveStage::Fenced(round) = progress.stage
+            {
+                progress.stage = AccountMoveStage::Copying(round);
+            }
+            answer
+        }
+        .boxed()
+    }
+
+    fn log_time(&self, group: ShardId) -> StoreFuture<'_, Timestamp> {
+        ShardClient::log_time(&self.0, group)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn complete_copy_is_kept_if_the_source_was_rolled_back() {
+    let mut scene = Scene::begin().await;
+    scene.rest().await;
+    scene.raise_level().await;
+    let (_gate, carried) = scene.held(opens, true).await;
+    carried.abort();
+    let (mut mover, _) = scene.gate(|_| false, false);
+    mover.shards = Arc::new(LostFence(scene.client.clone()));
+    // The interrupted move resumes, and then a new one starts.
+    for _ in 0..2 {
+        let state = mover.advance(&scene.last().await).await.unwrap().state;
+        assert!(
+            matches!(&state, AccountMoveState::Failed(cause) if cause.contains("rolled back")),
+            "{state:?}"
+        );
+        assert_eq!(
+            scene.stage(scene.target()).await,
+            AccountMoveStage::Complete
+        );
+        scene.request_move(scene.target()).await;
+    }
+    // A source that has its fence makes the copy redundant.
+    scene.carry_on().await;
+    assert_eq!(scene.stage(scene.target()).await, AccountMoveStage::Gone);
+    scene.verify().await;
+}
