@@ -18,7 +18,10 @@ const OVERDUE_SECONDS_MIN: u64 = 86_400;
 pub(super) fn judge(notes: &mut FindingsBuilder, scrub: &ScrubStatus) {
     for damage in &scrub.damage {
         let advice = match damage.messages.is_empty() {
-            true => "Check the disk (dmesg, smartctl), and see docs/guides/cluster/repair.md.",
+            true => {
+                "If a table is damaged and no replica is intact, restore a backup: see \
+                 docs/guides/cluster/repair.md. Check the disk (dmesg, smartctl)."
+            }
             false => {
                 "Start any node that is down. If the messages stay listed, restore their accounts \
                  from a backup, or delete the messages: see docs/guides/cluster/repair.md. Check \
@@ -89,6 +92,15 @@ mod tests {
             after(14, 29),
             ["The scrub is overdue: a replica has not been read in full for 29 days."]
         );
+    }
+
+    #[test]
+    fn advice_for_a_damaged_table_is_to_restore() {
+        let damage = json!({"shard": 3, "cause": "CRC", "obstacle": "none", "messages": []});
+        let mut status = status();
+        status.scrub = serde_json::from_value(json!({"damage": [damage]})).unwrap();
+        let all = format!("{:?}", problems(&status));
+        assert!(all.contains("restore a backup"), "{all}");
     }
 
     #[test]

@@ -14,6 +14,9 @@ use crate::{
 /// Advice for a replica that is being built or is catching up.
 const IN_PROGRESS: &str = "Replicas catch up automatically: `mailrook status` shows the progress.";
 
+/// Advice for failed tables that no current replica can replace.
+const NO_SOURCE: &str = "No intact replica is available. If none returns, restore a backup: see docs/guides/cluster/repair.md.";
+
 /// Cause and remedy of missing replicas.
 pub(crate) struct Shortage {
     pub(crate) reason: String,
@@ -144,17 +147,22 @@ fn replica_shortage(
             },
         ));
     }
-    if cluster.capabilities(group, id).has_failed_tables() {
-        let sources = cluster.current_replicas(group, ReplicaCapabilities::can_supply_tables);
+    let has_failed = |id: NodeId| cluster.capabilities(group, id).has_failed_tables();
+    let sources = cluster.current_replicas(group, ReplicaCapabilities::can_supply_tables);
+    if has_failed(id) {
         let sources = names(cluster, &sources);
         return Some(shortage(
             format!("the tables on {name} have failed"),
             match sources.is_empty() {
-                true => {
-                    "No intact replica is available: see docs/guides/cluster/repair.md.".to_owned()
-                }
+                true => NO_SOURCE.to_owned(),
                 false => format!("Keep {sources} running as the source for the repair."),
             },
+        ));
+    }
+    if sources.is_empty() && !group.voters.contains(&id) && group.members().any(has_failed) {
+        return Some(shortage(
+            format!("{name} has no intact replica to copy"),
+            NO_SOURCE,
         ));
     }
     let state = match group.learner(id) {

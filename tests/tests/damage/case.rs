@@ -14,8 +14,8 @@ pub const SHARD: u32 = 1;
 pub const OTHER_SHARD: u32 = 2;
 /// Words of the advice for lost messages.
 const RESTORE_ACCOUNT_ADVICE: &str = "restore their accounts";
-/// For a lost table, `status` cites this page, which says to restore the whole node.
-const RESTORE_SITE_ADVICE: &str = "docs/guides/cluster/repair.md";
+/// Words of the advice for a lost table.
+const RESTORE_SITE_ADVICE: &str = "restore a backup";
 const RETRYING_SESSIONS: usize = 3;
 /// Twice the number of flushes at which RocksDB starts a compaction.
 const RETRIES: usize = 8;

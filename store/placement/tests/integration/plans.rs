@@ -708,6 +708,16 @@ fn last_replica_with_working_tables_leads_and_is_not_dispensable() {
 }
 
 #[test]
+fn no_replica_is_promised_from_failed_tables() {
+    let mut cluster = view(3, &["1*"]);
+    cluster.groups[0].repairing_replicas = vec![NodeId(1)];
+    let missing = &under_replicated_groups(&cluster)[0];
+    assert!(!missing.reason.contains("will receive"), "{missing:?}");
+    assert!(!missing.advice.contains("automatically"), "{missing:?}");
+    assert!(missing.advice.contains("restore a backup"), "{missing:?}");
+}
+
+#[test]
 fn node_in_backoff_gains_no_leadership_by_balancing_or_failback() {
     for zone in [None, Some("rack-3".to_owned())] {
         let mut view = view(3, &["1* 2 3", "1* 2 3", "1 2* 3"]);
