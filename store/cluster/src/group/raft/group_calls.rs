@@ -326,18 +326,30 @@ impl RaftGroup {
         recorder.damage.into_inner()
     }
 
-    /// Calls `visit` once with a snapshot and its position. The call blocks.
+    /// Calls `visit` once with a snapshot and its position. The call blocks. It fails during an
+    /// unflushed skip, because a replay after a crash could still apply that command.
     pub(crate) fn visit_with_applied(
         &self,
         visit: &mut dyn FnMut(&dyn ReadView, &AppliedState),
     ) -> Result<(), GroupError> {
         self.replica_state.check_running()?;
         let mut damage = None;
+        let mut is_undecided = false;
         let visited = self.state.visit_with_applied(&mut |snapshot, applied| {
+            // Nothing is applied after an unflushed skip.
+            let is_skip = self.log.skips.lock().is_skipped(applied.index());
+            if is_skip && applied.index() > self.state.flushed().index() {
+                is_undecided = true;
+                return;
+            }
             let recorder = DamageRecorder::new(snapshot, self.body_key_decoder());
             visit(&recorder, applied);
             damage = recorder.damage.into_inner();
         });
+        if is_undecided {
+            let cause = "a command that needs damaged data is being skipped; try again".into();
+            return Err(GroupError::Stopped { cause });
+        }
         self.check_visit(visited, damage)
     }
 

@@ -500,10 +500,13 @@ async fn skipped_command_is_not_exported_to_backups() {
         while replica.state().applied_index() == before && !proposal.is_finished() {
             std::thread::sleep(Duration::from_millis(1));
         }
+        let exported = node.export_state(ONE, &mut |_, _| panic!("the skip is not flushed"));
+        exported.unwrap_err();
         (proposal, node.export_log(ONE, before, 1 << 20).unwrap())
     });
     assert_eq!(unflushed, CommittedEntries::Read(Vec::new()));
     proposal.await.unwrap().unwrap_err();
+    node.export_state(ONE, &mut |_, _| {}).unwrap();
     resumed(&node, 100).await;
     let Ok(CommittedEntries::Read(entries)) = node.export_log(ONE, before, 1 << 20) else {
         panic!("the log is not retained");
