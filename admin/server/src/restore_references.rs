@@ -60,7 +60,8 @@ impl RequestHandler {
         user: &AccountRecord,
     ) -> Result<RestoreReply, AdminError> {
         let removed = self.require_removed(removed).await?;
-        match self.is_last_owner(removed, user.id).await? {
+        let is_last_owner = self.is_last_owner(removed, user.id).await?;
+        match is_last_owner {
             Some(true) => restored_accounts::link(&*self.directory, removed, user.id).await?,
             Some(false) => {
                 return Err(AdminError::Refused(format!(
@@ -74,6 +75,11 @@ impl RequestHandler {
             let index =
                 SharingOwners::read(&*self.tables, &ShareAudience::Account(removed)).await?;
             let owners: Vec<AccountId> = index.owners().collect();
+            if is_last_owner.is_none() && !owners.is_empty() {
+                return Err(AdminError::Refused(format!(
+                    "the last owner of the ID {removed} was not recorded: share the folders again"
+                )));
+            }
             for owner in owners {
                 if let Some(owner) = self.directory.account_by_id(owner).await? {
                     references.extend(self.rebind_acls(&owner, removed, user).await?);
@@ -92,7 +98,7 @@ impl RequestHandler {
         for RestoredAccount { removed, user } in accounts {
             let removed = self.require_removed(removed).await?;
             let user = self.known_account(&user).await?.id;
-            if self.is_last_owner(removed, user).await? != Some(false) {
+            if self.is_last_owner(removed, user).await? == Some(true) {
                 ids.insert(removed, user);
             }
         }
