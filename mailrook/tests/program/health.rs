@@ -398,14 +398,12 @@ fn crash_loop_shows_in_every_health_report_and_keeps_leaders_away() {
 fn overload_names_the_account_and_degrades_no_node() {
     let cluster = Cluster::start(|_| String::new());
     let mut imap = cluster.imap();
-    let setup = [
-        "CREATE Copies",
-        "APPEND INBOX {15+}\r\nSubject: x\r\n\r\nx",
-        "NOOP",
-    ];
-    for command in setup
+    // A message may have 1,000 copies, so these 8,192 can be copied 60 times.
+    let messages = (0..512).map(|number| format!(" {{17+}}\r\nSubject: {number:03}\r\n\r\nx"));
+    let append = format!("APPEND INBOX{}", messages.collect::<String>());
+    for command in ["CREATE Copies", &append, "NOOP"]
         .into_iter()
-        .chain(["COPY 1:* INBOX", "NOOP"].repeat(13))
+        .chain(["COPY 1:* INBOX", "NOOP"].repeat(4))
     {
         let reply = imap.tagged("a", command);
         assert!(reply.contains("a OK"), "{command}: {reply}");
