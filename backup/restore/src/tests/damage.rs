@@ -4,7 +4,7 @@ use std::{cell::Cell, fs, ops::ControlFlow, path::Path, rc::Rc};
 
 use mailrook_backup::{BackupTarget, Identity};
 use mailrook_cluster::{DataDirImport, ImportPosition, import_folder};
-use mailrook_kv::{KeySpace, prefix_end};
+use mailrook_kv::{KeySpace, KvStore, prefix_end};
 use mailrook_mailbox::{account_keys, body_part_keys, check_invariants, single_chunk_key};
 use mailrook_store_api::{
     PreparedMessage,
