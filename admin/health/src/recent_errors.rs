@@ -35,13 +35,20 @@ pub struct LoggedError {
 }
 
 impl RecentErrors {
-    /// Lists the errors, newest first.
+    /// Lists the errors, newest first. Call sites with the same message share an entry.
     pub fn list(&self) -> Vec<LoggedError> {
         let mut errors = self.0.lock();
         errors.retain(|_, error| error.logged.elapsed() < REPORTED_FOR);
         let mut list: Vec<LoggedError> = errors.values().cloned().collect();
         list.sort_by_key(|error| std::cmp::Reverse(error.logged));
-        list
+        let mut merged: Vec<LoggedError> = Vec::new();
+        for error in list {
+            match merged.iter_mut().find(|of| of.message == error.message) {
+                Some(newer) => newer.count += error.count,
+                None => merged.push(error),
+            }
+        }
+        merged
     }
 
     /// Clears all errors after an administrator has dealt with them.
@@ -104,6 +111,20 @@ mod tests {
     use tracing_subscriber::layer::SubscriberExt;
 
     use super::*;
+
+    #[test]
+    fn same_message_of_two_call_sites_is_listed_once() {
+        let errors = RecentErrors::default();
+        tracing::subscriber::with_default(
+            tracing_subscriber::registry().with(errors.clone()),
+            || {
+                tracing::error!("a replica was stopped");
+                tracing::error!("a replica was stopped");
+            },
+        );
+        let counts: Vec<u64> = errors.list().iter().map(|error| error.count).collect();
+        assert_eq!(counts, [2]);
+    }
 
     #[test]
     fn an_error_names_its_shard() {

@@ -43,8 +43,12 @@ impl ClusterPart {
             return Err(failed("the backup has only one shard: omit --part"));
         }
         if !(min..=max).contains(&self.count) {
+            let counts = match min == max {
+                true => max.to_string(),
+                false => format!("{min} to {max}"),
+            };
             return Err(failed(format!(
-                "the backup has {max} shards, which can be restored in {min} to {max} parts"
+                "the backup has {max} shards, which can only be restored in {counts} parts"
             )));
         }
         let (_, mut groups) = divide(sizes, self.count).swap_remove(self.number - 1);

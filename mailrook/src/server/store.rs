@@ -15,7 +15,7 @@ use std::{
 use mailrook_admin_cluster::{ClusterPeers, FeatureLevelUpgrade, LocalNode};
 use mailrook_backup_service::Replicas;
 use mailrook_cluster::{
-    ConsensusGroup, DamagedNode, FaultInjection, Node, NodeOpenError, NodeOptions,
+    ConsensusGroup, DamagedNode, FaultInjection, Node, NodeOpenError, NodeOptions, RestoredPart,
 };
 use mailrook_config::{AutoSize, ByteSize, Config};
 use mailrook_control::{
@@ -138,7 +138,11 @@ impl StoreServices {
         starting: &StartupStatus,
     ) -> Result<StoreServices, String> {
         let dir = config.store_dir();
-        let is_new = config.cluster.listen.is_empty() && !dir.join(FORMAT).exists();
+        let is_missing = !dir.join(FORMAT).exists();
+        if is_missing {
+            RestoredPart::check_no_restore(&dir).map_err(|error| error.to_string())?;
+        }
+        let is_new = config.cluster.listen.is_empty() && is_missing;
         if is_new {
             check_new(config)?;
         }

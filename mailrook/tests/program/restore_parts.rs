@@ -73,6 +73,29 @@ fn start_site(node: &mut Node) -> [blake3::Hash; 4] {
     })
 }
 
+#[test]
+fn no_store_is_created_beside_a_restore() {
+    for (folder, advice) in [
+        ("n1/store.restoring", "run it again"),
+        ("n1/store.restored", "has restored its part"),
+    ] {
+        let machines = Machines::new(1);
+        let node = &machines.nodes[0];
+        node.done(&["cluster", "init"]);
+        fs::rename(machines.data("n1/store"), machines.data(folder)).unwrap();
+        let check = |command: &[&str]| {
+            let said = node.refused(command);
+            assert!(said.contains(advice), "{command:?}: {said}");
+        };
+        check(&["cluster", "init"]);
+        check(&["serve"]);
+        let config = fs::read_to_string(node.config()).unwrap();
+        let (standalone, _) = config.split_once("[cluster]").unwrap();
+        fs::write(node.config(), standalone).unwrap();
+        check(&["serve"]);
+    }
+}
+
 fn mount_small_disk(data_dir: &Path) {
     fs::create_dir(data_dir).unwrap();
     let script =
@@ -136,6 +159,8 @@ fn restore_onto_small_disks() {
     });
     let said = machines.nodes[1].refused(&["node", "join", &old_token]);
     assert!(said.contains("same backup and point in time"), "{said}");
+    let said = machines.nodes[0].refused(&["node", "join", &old_token]);
+    assert!(said.contains("part 1, do not start it"), "{said}");
 
     machines.nodes[0].serve();
     machines.nodes[0].until_started();

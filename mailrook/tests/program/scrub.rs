@@ -138,6 +138,17 @@ fn scrub_of_a_single_node_names_the_damaged_message() {
 }
 
 #[test]
+fn missing_blob_file_is_reported_after_the_start() {
+    let mut machines = start_with_message(1);
+    machines.nodes[0].stop();
+    let mut blobs = files_below(&machines.data("n1/store/groups"));
+    blobs.retain(|path| path.extension().is_some_and(|end| end == "blob"));
+    fs::remove_file(&blobs[0]).unwrap();
+    machines.nodes[0].serve();
+    until_status_says(&machines.nodes[0], "Affected: UID 1 in INBOX");
+}
+
+#[test]
 fn backup_omits_a_damaged_message_and_a_restore_repairs_it() {
     let mut machines = start_with_message(1);
     let [key, intact, later] =

@@ -163,8 +163,9 @@ pub async fn join_cluster(
 ) -> Result<(NodeId, JoinResponse), JoinClusterError> {
     if let Some((_, node)) = Node::read_identity(store)? {
         let text = format!(
-            "{} already belongs to node {node}; use a new data directory, or start that node with \
-             `mailrook serve`",
+            "{} already belongs to node {node}; to join, use a new data directory. If that node \
+             has already joined, run `mailrook serve`. If it is a second restore of the cluster \
+             or of its part 1, do not start it: it would run as a separate cluster",
             store.display()
         );
         return Err(JoinClusterError::Rejected(text));

@@ -45,6 +45,9 @@ fn number_of_parts_respects_disks_and_the_replica_limit() {
         let refused = text.parse::<ClusterPart>().unwrap().groups(&sizes);
         assert!(refused.unwrap_err().to_string().contains("6 to 320"));
     }
+    let two: GroupSizes = sizes.into_iter().take(3).collect();
+    let refused = "4/4".parse::<ClusterPart>().unwrap().groups(&two);
+    assert!(refused.unwrap_err().to_string().contains("in 2 parts"));
     for text in ["0/4", "5/4", "1/1", "2", "a/b"] {
         assert!(text.parse::<ClusterPart>().is_err(), "{text}");
     }

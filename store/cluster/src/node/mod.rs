@@ -199,7 +199,7 @@ impl Node {
             crate::data_dir::io_error("generating a node identity for", data_dir, source)
         })?;
         let groups: Vec<ShardId> = (0..=shards).map(ShardId).collect();
-        RestoredPart::check_absent(data_dir)?;
+        RestoredPart::check_no_restore(data_dir)?;
         DataDir::initialize(data_dir, &groups, &identity)?;
         Ok((identity.cluster_id, NodeId(identity.node_id)))
     }

@@ -33,6 +33,18 @@ impl PartIdentity {
     }
 }
 
+fn check_finished(data_dir: &Path) -> Result<(), NodeOpenError> {
+    let unfinished = import_folder(data_dir);
+    if unfinished.exists() {
+        return Err(NodeOpenError::Options(format!(
+            "`mailrook restore cluster` has not finished on this machine: wait for it, or run \
+                 it again. To give it up, delete {}",
+            unfinished.display()
+        )));
+    }
+    Ok(())
+}
+
 /// Completely restored shards of a node that has yet to join.
 pub struct RestoredPart {
     dir: DataDir,
@@ -50,14 +62,7 @@ impl RestoredPart {
     /// # Errors
     /// Fails if files cannot be read, or if a restore is unfinished.
     pub fn open(data_dir: &Path) -> Result<Option<RestoredPart>, NodeOpenError> {
-        let unfinished = import_folder(data_dir);
-        if unfinished.exists() {
-            return Err(NodeOpenError::Options(format!(
-                "`mailrook restore cluster` has not finished on this machine: wait for it, or run \
-                 it again. To give it up, delete {}",
-                unfinished.display()
-            )));
-        }
+        check_finished(data_dir)?;
         let folder = RestoredPart::folder(data_dir);
         if DataDir::read_identity_of(&folder)?.is_none() {
             return Ok(None);
@@ -82,6 +87,14 @@ impl RestoredPart {
              token from the machine of part 1. To start over, delete {}",
             folder.display()
         )))
+    }
+
+    /// Checks that a new store in `data_dir` would displace neither a part nor an unfinished restore.
+    ///
+    /// # Errors
+    /// Names the next step of the restore.
+    pub fn check_no_restore(data_dir: &Path) -> Result<(), NodeOpenError> {
+        check_finished(data_dir).and_then(|()| RestoredPart::check_absent(data_dir))
     }
 
     /// Restored shards, ascending.

@@ -18,7 +18,7 @@ use rocksdb::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    DamagedChunk, GroupStateStore,
+    Damage, DamagedChunk, GroupStateStore,
     lost_bodies::LOST,
     rocksdb_engine::{METADATA_FAMILY, column_family_name},
     rocksdb_store::{RocksDbStore, kv_error},
@@ -89,6 +89,20 @@ impl GroupStateStore {
                 .map_err(|error| kv_error(&error))?;
             slice
         })
+    }
+
+    /// Requests a scrub pass if `folder` lacks a blob file. RocksDB opens them only to read a body.
+    pub(super) fn report_missing_blob_file(&self, folder: &Path) -> Result<(), KvError> {
+        for file in self.blob_files()? {
+            let path = folder.join(format!("{:06}.blob", file.number));
+            // A compaction may have deleted the file since it was listed.
+            if !path.exists() && self.blob_files()?.iter().any(|of| of.number == file.number) {
+                let cause = format!("{} is missing", path.display());
+                self.damage.report(Damage::Unlocated(cause));
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Reads all flushed records other than bodies, and fails at the first damage.
@@ -452,7 +466,14 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let state = fresh(dir.path());
         write(&state, 0..2);
+        let is_reported = || {
+            let folder = state.current_folder().unwrap();
+            state.report_missing_blob_file(&folder).unwrap();
+            state.damage.needs_repair()
+        };
+        assert!(!is_reported());
         fs::remove_file(&files(&state, "blob")[0]).unwrap();
+        assert!(is_reported());
         let cause = full_pass(&state).file_damage.unwrap();
         assert!(cause.contains(".blob"), "{cause}");
     }

@@ -151,14 +151,11 @@ impl GroupStateStore {
                 .and_then(with_applied),
         };
         let (tables, applied) = opened.map_err(|error| open_error(&folder, error))?;
-        Ok(GroupStateStore::new(
-            engine,
-            dir,
-            shard,
-            mode,
-            Some(tables),
-            applied,
-        ))
+        let state = GroupStateStore::new(engine, dir, shard, mode, Some(tables), applied);
+        if let Err(error) = state.report_missing_blob_file(&folder) {
+            tracing::warn!(%shard, %error, "cannot list the blob files");
+        }
+        Ok(state)
     }
 
     fn new(
