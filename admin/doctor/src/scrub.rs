@@ -19,8 +19,10 @@ pub(super) fn judge(notes: &mut FindingsBuilder, scrub: &ScrubStatus) {
     for damage in &scrub.damage {
         let advice = match damage.messages.is_empty() {
             true => {
-                "If a table is damaged and no replica is intact, restore a backup: see \
-                 docs/guides/cluster/repair.md. Check the disk (dmesg, smartctl)."
+                "Damage to moved or deleted mail needs no restore: the warning ends when that data \
+                 is purged. If the cause names a table (.sst) or commands fail, and no replica is \
+                 intact, restore a backup: see docs/guides/cluster/repair.md. Check the disk \
+                 (dmesg, smartctl)."
             }
             false => {
                 "Start any node that is down. If the messages stay listed, restore their accounts \

@@ -63,6 +63,9 @@ impl Repository {
     }
 
     /// For each value that a `kept` snapshot omits, the last earlier snapshot that does not.
+    ///
+    /// The omissions of those snapshots count too: a move gives a lost value a new fingerprint, so
+    /// they may omit the same content under its previous one.
     pub(crate) fn snapshots_before_omissions<'a>(
         &self,
         snapshots: &'a [SnapshotSummary],
@@ -86,7 +89,7 @@ impl Repository {
             } else if !omitted.contains(&UNKNOWN) {
                 wanted = &wanted & &omitted;
             }
-            if kept.iter().any(|one| one.id == snapshot.id) {
+            if found.contains(&snapshot.id) || kept.iter().any(|one| one.id == snapshot.id) {
                 wanted.append(&mut omitted);
             }
         }
@@ -166,7 +169,8 @@ mod tests {
             (2, "a", vec![1, 2]),
             (3, "a", vec![1, 3]),
             (4, "ab", vec![1, 3, 4]),
-            (5, "b", vec![3, 5]),
+            // "b" may be "a" on another shard.
+            (5, "b", vec![1, 3, 5]),
             (6, "", vec![6]),
         ] {
             back_up(&writer, day, omitted.as_bytes());

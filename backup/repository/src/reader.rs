@@ -171,15 +171,25 @@ impl BackupReader {
             .into_iter()
             .find(|found| found.group == group);
         match found {
-            Some(summary) => Ok(GroupReader {
-                objects: self.objects.clone(),
-                names: self.names.clone(),
-                summary,
-                kept_runs: self.kept_runs.clone(),
-            }),
+            Some(summary) => Ok(self.group_reader(summary)),
             None => Err(BackupError::NoSnapshot(format!(
                 "the backup {snapshot} has no group {group}"
             ))),
+        }
+    }
+
+    /// Opens a reader for each Raft group of each snapshot, newest first.
+    pub fn all_groups(&self) -> Result<Vec<GroupReader>, BackupError> {
+        let groups = self.snapshots()?.into_iter().rev().flat_map(|of| of.groups);
+        Ok(groups.map(|summary| self.group_reader(summary)).collect())
+    }
+
+    fn group_reader(&self, summary: GroupSummary) -> GroupReader {
+        GroupReader {
+            objects: self.objects.clone(),
+            names: self.names.clone(),
+            summary,
+            kept_runs: self.kept_runs.clone(),
         }
     }
 

@@ -701,14 +701,21 @@ impl<'a> AccountState<'a> {
         body.map_err(|error: StoreError| RestoreError::Damaged(error.to_string()))
     }
 
-    /// Chunks of a body; `None` if one of them is missing or damaged.
+    /// Chunks of a body; `None` if the backup has no intact copy.
     fn body_chunks(&self, message: &PastMessage) -> Result<Option<Vec<BodyChunk>>, RestoreError> {
         let count = message.detail.body_size.div_ceil(BodyChunk::RAW_LEN as u32);
         let call = shard_query::chunks(message.detail.hash, 0, count);
-        match execute_query(self.view, 0, &call.request) {
-            Ok(answer) => Ok(call.decoder.decode(answer)?),
-            Err(KvError::Damaged(_)) => Ok(None),
-            Err(error) => Err(self.explain(error)),
+        let chunks = match execute_query(self.view, 0, &call.request) {
+            Ok(answer) => call.decoder.decode(answer)?,
+            Err(KvError::Damaged(_)) => None,
+            Err(error) => return Err(self.explain(error)),
+        };
+        match self.base {
+            Some(base) if chunks.is_none() => {
+                let found = base.source.find_body(&message.detail.hash)?;
+                Ok(found.map(|body| body.chunks))
+            }
+            _ => Ok(chunks),
         }
     }
 }

@@ -44,7 +44,7 @@ use super::{
     error::{RestoreError, failed},
     log_replay::{LogGap, visit_additions, visit_until_gap},
     losses::Losses,
-    lost_bodies::{LostChunks, PLACEHOLDER},
+    lost_bodies::{LostChunks, PLACEHOLDER, may_carry_lost_body},
     offline_commands::{OfflineOperations, damaged, read_queue, read_shard},
     shard_rebuild::rebuild_shard,
     source::{GroupSource, newest_readable},
@@ -85,6 +85,8 @@ struct ShardDamage {
     /// rebuilt.
     needs_rebuild: bool,
     chunks: LostChunks,
+    /// True if a move in the log may have brought damaged bodies.
+    has_logged_losses: bool,
     gap: Option<LogGap>,
 }
 
@@ -131,7 +133,7 @@ pub(super) fn import_cluster(
         let shard = group.shard();
         let accounts: Vec<&AccountRecord> =
             accounts.iter().filter(|of| of.shard == shard).collect();
-        let damage = damage.remove(&shard).unwrap_or_default();
+        let mut damage = damage.remove(&shard).unwrap_or_default();
         if damage.needs_rebuild {
             rebuild_shard(group, source, &accounts, &mut losses, progress)?;
         }
@@ -147,6 +149,10 @@ pub(super) fn import_cluster(
         progress(&format!("shard {shard}: holding outgoing mail"));
         seal_shard(group, has_reasons, |view, time_ms| {
             let operations = &mut OfflineOperations::new(time_ms);
+            if damage.has_logged_losses {
+                damage.chunks.add_logged(view, source, shard)?;
+            }
+            damage.chunks.repair(view, source)?;
             damage
                 .chunks
                 .remove_messages(view, time_ms, operations, &accounts, &mut losses)?;
@@ -203,7 +209,14 @@ fn import_shard(
         group.finish_records(position).map_err(write_error)?;
     }
     progress(&format!("shard {shard}: replaying the archived log"));
-    damage.gap = replay(group, source, &ShardStateMachine, None)?;
+    let mut inspect = |entry: &ImportedEntry| -> Result<(), RestoreError> {
+        if !damage.has_logged_losses && may_carry_lost_body(entry) {
+            damage.has_logged_losses = true;
+            on_damage()?;
+        }
+        Ok(())
+    };
+    damage.gap = replay(group, source, &ShardStateMachine, None, &mut inspect)?;
     if let Some(gap) = &damage.gap {
         on_damage()?;
         replay_additions(group, source, gap)?;
@@ -236,7 +249,9 @@ fn import_directory(
         has_gaps: damage.values().any(|damage| damage.gap.is_some()),
     };
     let mut losses = Losses::default();
-    if let Some(gap) = replay(meta, source, &MetaStateMachine, Some(&reached))? {
+    if let Some(gap) = replay(meta, source, &MetaStateMachine, Some(&reached), &mut |_| {
+        Ok(())
+    })? {
         on_damage()?;
         gap.report_for_directory(&mut losses)?;
     }
@@ -399,6 +414,7 @@ fn replay(
     source: &dyn GroupSource,
     machine: &dyn StateMachine,
     shards: Option<&ShardsReached<'_>>,
+    inspect: &mut dyn FnMut(&ImportedEntry) -> Result<(), RestoreError>,
 ) -> Result<Option<LogGap>, RestoreError> {
     let ImportStage::Replay(position) = group.stage() else {
         return Ok(None);
@@ -424,6 +440,7 @@ fn replay(
                 return Ok(ControlFlow::Break(()));
             }
         }
+        inspect(&entry)?;
         pending.push(entry)?;
         Ok(ControlFlow::Continue(()))
     })?;

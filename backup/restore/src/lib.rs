@@ -16,6 +16,7 @@ mod annotations;
 mod archived_moves;
 mod batch;
 mod body_repair;
+mod body_search;
 mod cluster_import;
 mod cluster_part;
 mod command;

@@ -1,40 +1,145 @@
-//! Removes messages from a restored shard if their bodies are damaged in the backup.
+//! Repairs or removes the messages of a restored shard whose bodies are damaged in the backup.
 //!
-//! A placeholder replaces each lost chunk during log replay. Afterwards the affected messages are
-//! removed and their bodies freed, so that no client sees a placeholder, and the message is stored
-//! again if it is restored from another backup.
+//! A placeholder replaces each lost chunk during log replay. Afterwards it is filled from any
+//! snapshot that has the body. The remaining messages are removed and their bodies freed, so that no
+//! client sees a placeholder, and the message is stored again if it is restored from another backup.
 
-use std::collections::HashSet;
+use std::{collections::HashSet, ops::ControlFlow};
 
-use mailrook_kv::{KeySpace, ReadView, StateView};
-use mailrook_mailbox::{body_chunk_keys, body_part_keys, kept_original_body};
+use mailrook_cluster::ImportedEntry;
+use mailrook_kv::{
+    KeySpace, KvError, KvWriteBatch, LOST_BODY, ReadView, ScanDirection, StateView, prefix_end,
+};
+use mailrook_mailbox::{
+    BODY_RECORDS, PART_KEYS, body_chunk_keys, body_part_keys, kept_original_body, mark_part_lost,
+    read_stored_chunk, visit_chunk_keys,
+};
 use mailrook_store_api::{
     meta::AccountRecord,
     shard::{
-        AccountOperation, DeliveryJobAction, QueueCommand, ShardCommand, account_operation,
-        adoption_change,
+        AccountOperation, BodyChunk, DeliveryJobAction, QueueCommand, ShardCommand,
+        account_operation, adoption_change,
         limits::{MESSAGES_PER_COMMAND_MAX, UNREFERENCED_BODY_RETENTION_LOW_DISK},
         queue_query, shard_command,
     },
 };
-use mailrook_types::{BlobHash, Timestamp};
+use mailrook_types::{BlobHash, ShardId, Timestamp};
 
 use super::{
     account_state::{AccountState, PastMessage},
     cluster_import::list_jobs,
     error::{RestoreError, failed},
     losses::Losses,
-    offline_commands::{OfflineOperations, apply, read_queue, run},
+    offline_commands::{OfflineOperations, apply, commit, read_queue, run},
+    source::GroupSource,
 };
 
+/// Last byte of an uncompressed chunk in its stored form.
+const RAW_FORMAT: u8 = 1;
+
 /// Stored form of an empty chunk, which no real body contains.
-pub(super) const PLACEHOLDER: [u8; 1] = [1];
+pub(super) const PLACEHOLDER: [u8; 1] = [RAW_FORMAT];
 
 /// Keys of a shard's body chunks that were lost and replaced by a placeholder, and of lost parts.
 #[derive(Default)]
 pub(super) struct LostChunks(pub(super) HashSet<Vec<u8>>);
 
+/// True for each entry with which a move passes over a damaged chunk, and rarely for another.
+pub(super) fn may_carry_lost_body(entry: &ImportedEntry) -> bool {
+    // The chunk may be nested in an upload. It travels without the format byte.
+    let marker = &LOST_BODY[..LOST_BODY.len() - 1];
+    matches!(
+        ShardCommand::decode(&entry.command),
+        Ok(ShardCommand::MoveAccount(_) | ShardCommand::Upload(_))
+    ) && entry
+        .command
+        .windows(marker.len())
+        .any(|bytes| bytes == marker)
+}
+
 impl LostChunks {
+    /// Adds the values that moves in the log have passed over, but restores the parts that the
+    /// backup has. Reads all bodies of the shard.
+    pub(super) fn add_logged(
+        &mut self,
+        view: &mut StateView<'_>,
+        source: &dyn GroupSource,
+        shard: ShardId,
+    ) -> Result<(), RestoreError> {
+        let (mut keys, mut read) = (Vec::new(), Ok(()));
+        let state: &dyn ReadView = &*view;
+        let listed = visit_chunk_keys(state, &mut |key| {
+            match state.get(KeySpace::Body, key) {
+                Ok(Some(value)) if value != LOST_BODY => {}
+                Ok(_) => keys.push(key.to_vec()),
+                Err(error) => read = Err(error),
+            }
+            ControlFlow::Continue(())
+        });
+        listed.and(read).map_err(failed)?;
+        let mut batch = KvWriteBatch::default();
+        for key in keys {
+            // A chunk in the backup may refer to parts that this shard no longer has.
+            if key.starts_with(PART_KEYS)
+                && let Some(part) = source
+                    .bodies(shard, std::slice::from_ref(&key))?
+                    .pop()
+                    .flatten()
+            {
+                batch.put(KeySpace::Body, key, part);
+            } else {
+                mark_part_lost(state, &key, &mut batch).map_err(failed)?;
+                self.0.insert(key);
+            }
+        }
+        commit(view, batch);
+        Ok(())
+    }
+
+    /// Rewrites the lost chunks of the bodies that any snapshot has.
+    pub(super) fn repair(
+        &self,
+        view: &mut StateView<'_>,
+        source: &dyn GroupSource,
+    ) -> Result<(), RestoreError> {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        for hash in self.lost_bodies(&*view)? {
+            let Some(body) = source.find_body(&hash)? else {
+                continue;
+            };
+            let keys = body_chunk_keys(&*view, &hash).map_err(failed)?;
+            for (key, raw) in keys.into_iter().zip(body.raw.chunks(BodyChunk::RAW_LEN)) {
+                if !is_readable(&*view, &key)? {
+                    view.put(KeySpace::Body, key, [raw, &[RAW_FORMAT]].concat());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn lost_bodies(&self, view: &dyn ReadView) -> Result<Vec<BlobHash>, RestoreError> {
+        let mut lost: Vec<Result<BlobHash, RestoreError>> = Vec::new();
+        let end = prefix_end(BODY_RECORDS);
+        let mut visit = |key: &[u8], _: &[u8]| {
+            if let Some(hash) = key.last_chunk().copied().map(BlobHash) {
+                let found = self.is_lost(view, &hash);
+                lost.extend(found.map(|is_lost| is_lost.then_some(hash)).transpose());
+            }
+            ControlFlow::Continue(())
+        };
+        view.scan(
+            KeySpace::Index,
+            BODY_RECORDS,
+            &end,
+            ScanDirection::Forward,
+            &mut visit,
+        )
+        .map_err(failed)?;
+        lost.into_iter().collect()
+    }
+
     /// Removes the messages of `accounts` and of the queue that have a lost chunk, and lists them.
     pub(super) fn remove_messages(
         &self,
@@ -85,16 +190,14 @@ impl LostChunks {
     }
 
     fn is_lost(&self, view: &dyn ReadView, hash: &BlobHash) -> Result<bool, RestoreError> {
-        let mut keys = body_chunk_keys(view, hash).map_err(failed)?;
-        keys.extend(body_part_keys(view, hash).map_err(failed)?);
+        let keys = body_chunk_keys(view, hash).map_err(failed)?;
+        let parts = body_part_keys(view, hash).map_err(failed)?;
+        if !keys.iter().chain(&parts).any(|key| self.0.contains(key)) {
+            return Ok(false);
+        }
         for key in keys {
-            // The log may have freed the body, and stored it again.
-            if self.0.contains(&key)
-                && view
-                    .get(KeySpace::Body, &key)
-                    .map_err(failed)?
-                    .is_none_or(|chunk| chunk == PLACEHOLDER)
-            {
+            // The body may have been repaired, or freed and stored again.
+            if !is_readable(view, &key)? {
                 return Ok(true);
             }
         }
@@ -167,6 +270,14 @@ impl LostChunks {
             }
             after = next;
         }
+    }
+}
+
+fn is_readable(view: &dyn ReadView, chunk_key: &[u8]) -> Result<bool, RestoreError> {
+    match read_stored_chunk(view, chunk_key) {
+        Ok(chunk) => Ok(chunk.is_some_and(|chunk| !chunk.bytes.is_empty())),
+        Err(KvError::Damaged(_)) => Ok(false),
+        Err(error) => Err(failed(error)),
     }
 }
 

@@ -15,9 +15,11 @@ use mailrook_backup::{
 };
 use mailrook_cluster::{ImportPosition, ImportedEntry};
 use mailrook_kv::KeySpace;
-use mailrook_types::{ShardId, Timestamp};
+use mailrook_mailbox::PART_KEYS;
+use mailrook_types::{BlobHash, ShardId, Timestamp};
 
 use super::{
+    body_search::{BodySearch, IntactBody},
     error::RestoreError,
     source::{EntryVisitor, GroupSource, Period, RecordVisitor},
 };
@@ -32,6 +34,8 @@ const DAMAGE_SHOWN: usize = 20;
 /// Reader of a backup's Raft groups, up to the restore's target time.
 pub(super) struct RepositorySource {
     reader: Rc<BackupReader>,
+    /// Opened when the first body or part is missing.
+    search: Rc<OnceCell<RefCell<BodySearch>>>,
     /// Errors of the damaged files encountered so far, including those in older snapshots.
     damage: Rc<RefCell<BTreeSet<String>>>,
     /// Error from a newer, damaged snapshot whose changes are not in the archived log either.
@@ -108,6 +112,7 @@ impl RepositorySource {
         let mut source = RepositorySource {
             complete_until: Timestamp(reader.complete_until_ms()?),
             reader: Rc::new(reader),
+            search: Rc::default(),
             damage: Rc::new(RefCell::new(
                 damaged.iter().map(ToString::to_string).collect(),
             )),
@@ -146,6 +151,7 @@ impl RepositorySource {
     fn rebased(&self, snapshot: Option<&SnapshotSummary>) -> RepositorySource {
         let mut source = RepositorySource {
             reader: Rc::clone(&self.reader),
+            search: Rc::clone(&self.search),
             damage: Rc::clone(&self.damage),
             lost_snapshot: self.lost_snapshot.clone(),
             groups: self.groups.keys().map(|shard| (*shard, None)).collect(),
@@ -332,6 +338,14 @@ impl RepositorySource {
         Ok(self.groups.keys().map(size).collect())
     }
 
+    fn search(&self) -> Result<&RefCell<BodySearch>, RestoreError> {
+        if let Some(search) = self.search.get() {
+            return Ok(search);
+        }
+        let opened = BodySearch::open(&self.reader)?;
+        Ok(self.search.get_or_init(|| RefCell::new(opened)))
+    }
+
     fn group(&self, shard: ShardId) -> Result<Option<&GroupReader>, RestoreError> {
         let missing = || RestoreError::Damaged(format!("the backup has no shard {shard}"));
         let group = self.groups.get(&shard).ok_or_else(missing)?;
@@ -380,11 +394,21 @@ impl GroupSource for RepositorySource {
         shard: ShardId,
         keys: &[Vec<u8>],
     ) -> Result<Vec<Option<Vec<u8>>>, RestoreError> {
-        let Some(group) = self.group(shard)? else {
-            return Ok(vec![None; keys.len()]);
-        };
         let all: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();
-        self.readable_bodies(group, &all)
+        let mut values = match self.group(shard)? {
+            Some(group) => self.readable_bodies(group, &all)?,
+            None => vec![None; keys.len()],
+        };
+        for (key, value) in keys.iter().zip(&mut values) {
+            if value.is_none() && key.starts_with(PART_KEYS) {
+                *value = self.search()?.borrow().find_part(shard, key)?;
+            }
+        }
+        Ok(values)
+    }
+
+    fn find_body(&self, hash: &BlobHash) -> Result<Option<IntactBody>, RestoreError> {
+        self.search()?.borrow_mut().find_body(hash)
     }
 
     fn visit_entries(

@@ -61,7 +61,7 @@ impl LoadedRecords {
 /// Read view of a group in a backup. Some records are preloaded; the others are read on demand, and
 /// treated as absent if damaged.
 pub(super) struct BackupView<'a> {
-    source: &'a dyn GroupSource,
+    pub(super) source: &'a dyn GroupSource,
     shard: ShardId,
     loaded: LoadedRecords,
     /// Prefetched chunks and parts.

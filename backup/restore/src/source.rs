@@ -4,9 +4,9 @@ use std::ops::ControlFlow;
 
 use mailrook_cluster::{ImportPosition, ImportedEntry};
 use mailrook_kv::KeySpace;
-use mailrook_types::{ShardId, Timestamp};
+use mailrook_types::{BlobHash, ShardId, Timestamp};
 
-use super::error::RestoreError;
+use super::{body_search::IntactBody, error::RestoreError};
 
 /// Callback for each record of a range.
 pub(super) type RecordVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
@@ -41,6 +41,11 @@ pub(super) trait GroupSource {
         shard: ShardId,
         keys: &[Vec<u8>],
     ) -> Result<Vec<Option<Vec<u8>>>, RestoreError>;
+
+    /// Searches all snapshots and shards for a body.
+    fn find_body(&self, _hash: &BlobHash) -> Result<Option<IntactBody>, RestoreError> {
+        Ok(None)
+    }
 
     /// Visits the entries after `position` up to the target time, without gaps.
     fn visit_entries(

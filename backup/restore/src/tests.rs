@@ -5,6 +5,7 @@ mod deletions;
 mod encodings;
 mod feature_level;
 mod holds;
+mod lost_bodies;
 mod parts;
 mod timelines;
 
