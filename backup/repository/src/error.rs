@@ -141,8 +141,9 @@ pub enum BackupError {
     NoSnapshot(String),
     /// Raft log entries are missing between a snapshot and the requested time.
     #[error(
-        "the backup does not cover that time: entries {first} to {last} of the Raft log of shard \
-         {group} are missing (never archived, or their files were lost). {nearest}"
+        "the backup does not cover that time: {} (never archived, or lost from the repository). \
+         {nearest}",
+        crate::verify::gap_text(*.group, (*.first, *.last))
     )]
     LogGap {
         /// Raft group number.

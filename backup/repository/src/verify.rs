@@ -125,6 +125,9 @@ pub(crate) fn verify(
 
 /// Describes a gap in the archived log.
 pub(crate) fn gap_text(group: u32, (first, last): (u64, u64)) -> String {
+    if first == last {
+        return format!("entry {first} of the Raft log of shard {group} is missing");
+    }
     format!("entries {first} to {last} of the Raft log of shard {group} are missing")
 }
 

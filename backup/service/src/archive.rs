@@ -267,9 +267,13 @@ impl ArchiveState {
         } else {
             warn!(%shard, first, last, "part of the Raft log was purged before it could be archived, so that period cannot \
              be restored. A new snapshot starts now and closes the gap");
+            let (entries, verb) = match first == last {
+                true => (format!("entry {first}"), "was"),
+                false => (format!("entries {first} to {last}"), "were"),
+            };
             format!(
-                "entries {first} to {last} of the Raft log of shard {shard} were purged before \
-                 they were archived; the next snapshot closes the gap"
+                "{entries} of the Raft log of shard {shard} {verb} purged before being \
+                 archived; the next snapshot closes the gap"
             )
         };
         self.gaps.insert(shard, gap);

@@ -19,6 +19,8 @@ pub(crate) struct ArchiveTimer<F> {
     written_percent: F,
     /// Start of the last round, and the log's growth until then.
     last_round: Option<(Instant, u64)>,
+    /// Number of calls to [`ArchiveTimer::sleep`].
+    ticks: u64,
 }
 
 impl<F: Fn() -> u64> ArchiveTimer<F> {
@@ -26,6 +28,7 @@ impl<F: Fn() -> u64> ArchiveTimer<F> {
         ArchiveTimer {
             written_percent,
             last_round: None,
+            ticks: 0,
         }
     }
 
@@ -34,8 +37,19 @@ impl<F: Fn() -> u64> ArchiveTimer<F> {
         self.last_round = None;
     }
 
-    /// Sleeps for `tick`, or until the log has grown enough for another round.
-    pub(crate) async fn sleep(&self, tick: Duration) {
+    /// True during the first tick. Its extra round detects a rollback before UIDs are reused, but
+    /// may precede the elections, so it does not delay the next round.
+    pub(crate) fn is_first_tick(&self) -> bool {
+        self.ticks == 1
+    }
+
+    /// Sleeps for `tick`, or until the log has grown enough for another round. The first call
+    /// returns at once.
+    pub(crate) async fn sleep(&mut self, tick: Duration) {
+        self.ticks += 1;
+        if self.is_first_tick() {
+            return;
+        }
         let end = Instant::now() + tick;
         loop {
             tokio::time::sleep(SAMPLE_EVERY).await;
@@ -51,7 +65,7 @@ impl<F: Fn() -> u64> ArchiveTimer<F> {
             .last_round
             .is_none_or(|(at, _)| at.elapsed() >= ARCHIVE_EVERY);
         let is_due = is_late || self.has_log_grown();
-        if is_due {
+        if is_due && !self.is_first_tick() {
             self.last_round = Some((Instant::now(), (self.written_percent)()));
         }
         is_due
@@ -67,6 +81,15 @@ impl<F: Fn() -> u64> ArchiveTimer<F> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_extra_round_starts_at_once() {
+        let (begun, mut timer) = (Instant::now(), ArchiveTimer::new(|| 0));
+        for expected in [(0, true), (2, true), (4, false)] {
+            timer.sleep(Duration::from_secs(2)).await;
+            assert_eq!((begun.elapsed().as_secs(), timer.try_begin()), expected);
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn rounds_follow_the_clock_or_the_growth_of_the_log() {

@@ -221,6 +221,10 @@ impl BackupService {
                 timer.reset();
                 continue;
             }
+            let is_known = |to: &String| self.records.lock().repositories.contains_key(to);
+            if timer.is_first_tick() && !config.to.as_ref().is_some_and(is_known) {
+                continue;
+            }
             *self.archiving_since.lock() = Some(Instant::now());
             let job = match self.prepare(&config).await {
                 Ok(job) => job,
@@ -234,6 +238,9 @@ impl BackupService {
             }
             if (self.archive.lock().as_ref()).is_some_and(|archive| archive.is_diverged) {
                 *self.failure.lock() = None;
+                continue;
+            }
+            if timer.is_first_tick() {
                 continue;
             }
             self.begin_maintenance(&config, &job);

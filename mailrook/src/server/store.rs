@@ -478,9 +478,14 @@ impl NodeOpenOptions<'_> {
             known_nodes: links.map_or_else(Vec::new, |links| links.member_list.other_members()),
             ..NodeOptions::new(self.dir)
         };
-        Node::open(options, state_machine_factory())
-            .await
-            .map(Arc::new)
+        let node = Node::open(options, state_machine_factory()).await?;
+        if self.config.backup.to.is_some() {
+            // The replay of the log can flush, long before the backup service starts.
+            for group in node.groups() {
+                node.keep_log_after(group.shard(), Some(0));
+            }
+        }
+        Ok(Arc::new(node))
     }
 }
 

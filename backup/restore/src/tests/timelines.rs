@@ -382,7 +382,7 @@ fn abandoned_timeline_is_verified_and_expires() {
     scenario.snapshot();
     scenario.check_restores(0);
     scenario.remove_log_file(shard, 6, 6);
-    assert!(scenario.problems().concat().contains("entries 6 to 6"));
+    assert!(scenario.problems().concat().contains("entry 6 of"));
 
     let now = scenario.cluster.time_ms;
     scenario.writer.prune(&NEWEST_ONLY, now).unwrap();

@@ -351,12 +351,13 @@ impl Maintenance<'_> {
 
     /// Compacts a group's log, unless a backup or a state transfer still needs the entries.
     fn compact_unless_awaited(&mut self, group: &RaftGroup) {
+        let flushed = group.state().flushed();
         let is_awaited = group.archived_before_flushed().is_some_and(|archived| {
             let percent_full = self.log_bytes() / (self.inner.log_bytes_max / 100).max(1);
             (self.archive_waits).keeps(group.shard(), archived, percent_full, Instant::now())
         });
         if !is_awaited && !self.is_log_pinned(group) {
-            group.compact_log();
+            group.compact_log(flushed);
         }
     }
 

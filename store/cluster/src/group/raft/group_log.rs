@@ -21,6 +21,7 @@ use super::{
     log_cache::LogTailCache,
     replica_state::ReplicaState,
     skip_ledger::SkipLedger,
+    snapshot::CompactionLimit,
     types::{Entry, LogId, RaftTypes, StoredMembership, Vote, to_saved_vote},
 };
 use crate::{
@@ -68,6 +69,7 @@ pub(crate) struct GroupLog {
     /// Source of the record [`RaftLogRecordKey::Flushed`].
     state: Weak<GroupStateStore>,
     pub(super) skips: Arc<Mutex<SkipLedger>>,
+    pub(super) compaction_limit: CompactionLimit,
 }
 
 /// Guard returned by [`GroupLog::defer_deletion`].
@@ -150,22 +152,36 @@ impl GroupLog {
             durable_advanced: Arc::default(),
             state: Weak::new(),
             skips: Arc::new(Mutex::new(skips)),
+            compaction_limit: CompactionLimit::default(),
             inner: Arc::new(Mutex::new(inner)),
         };
-        // A crash may have occurred between writing the purge record and compacting. After a
-        // snapshot, the next append would then leave a gap.
-        if let Some(purged) = purged
-            && store
-                .entry_bounds(group)
-                .is_some_and(|(first, _)| first <= purged.index)
-        {
-            log.write_in_background(RaftLogWrite::Compact {
-                group,
-                first_kept: purged.index + 1,
-            })
-            .await;
+        if let Some(purged) = purged {
+            log.resume_purge(purged).await?;
         }
         Ok(log)
+    }
+
+    /// Handles purged entries that are still stored, after a deferred deletion or a crash. They are
+    /// retained for backups if they lead up to `purged`. Otherwise a snapshot has replaced them, and
+    /// the next append would leave a gap.
+    async fn resume_purge(&self, purged: LogId) -> Result<(), RaftLogError> {
+        let (store, group) = (self.shared.store()?, log_group_id(self.shard));
+        let bounds = store.entry_bounds(group);
+        let Some((first, last)) = bounds.filter(|(first, _)| *first <= purged.index) else {
+            return Ok(());
+        };
+        let first_kept = purged.index + 1;
+        let has_purged_entry = move || {
+            read_stored_entries(&*store, group, purged.index..first_kept)
+                .is_ok_and(|entries| entries.iter().any(|entry| entry.log_id == purged))
+        };
+        if last >= purged.index && run_blocking(has_purged_entry).await.unwrap_or(false) {
+            self.inner.lock().retained_after = Some(first.saturating_sub(1));
+        } else {
+            self.write_in_background(RaftLogWrite::Compact { group, first_kept })
+                .await;
+        }
+        Ok(())
     }
 
     /// Records the position and membership of `state` in the log at each purge, and now if the log
@@ -375,7 +391,7 @@ impl GroupLog {
     }
 
     /// While the guard exists, a purge only hides entries from Raft. Backups can read them until a
-    /// later purge or a restart deletes them. Only for a leader, whose purged entries are all in
+    /// later purge deletes them. Only for a leader, whose purged entries are all in
     /// its log.
     pub(super) fn defer_deletion(&self) -> DeferredDeletion<'_> {
         self.inner.lock().defers_deletion = true;

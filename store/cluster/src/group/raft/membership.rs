@@ -72,6 +72,7 @@ impl RaftGroup {
             .map_err(|error| refused(error.to_string()))?
             .map_err(|error| refused(error.to_string()))?;
         let upto = self.state.flushed().log_id;
+        self.log().compaction_limit.raise(self.state.flushed());
         let mut metrics = self.raft.metrics();
         let end = tokio::time::Instant::now() + COMPACTION_TIMEOUT;
         while metrics.borrow_watched().purged < upto {

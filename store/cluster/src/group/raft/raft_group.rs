@@ -40,7 +40,7 @@ use crate::{
     group::{admission::AdmissionControl, apply_progress::ApplyProgress},
     log::SharedLog,
     node::report_lost_leadership,
-    state::GroupStateStore,
+    state::{AppliedState, GroupStateStore},
 };
 
 /// Per-group limit on in-flight proposals when the node has few groups: two full log writes.
@@ -606,17 +606,19 @@ impl RaftGroup {
 
     /// Purges the log, including entries that were flushed before startup. openraft treats those as
     /// its initial snapshot, and only purges automatically after a newer one.
-    pub(crate) fn purge_log(&self) {
-        self.compact_log();
-        let (raft, flushed) = (self.raft.clone(), self.state.flushed().index());
+    pub(crate) fn purge_log(&self, upto: AppliedState) {
+        let (raft, flushed) = (self.raft.clone(), upto.index());
+        self.compact_log(upto);
         // An error means that openraft has stopped, which is reported elsewhere.
         self.runtime
             .spawn(async move { raft.trigger().purge_log(flushed).await.ok() });
     }
 
-    /// Reports the flushed position to openraft, which then compacts the log.
-    pub(crate) fn compact_log(&self) {
-        let flushed = self.state.flushed().log_id.map_or(0, |id| id.index);
+    /// Reports a flushed position to openraft, which then compacts the log up to it. Read `upto`
+    /// before checking that the entries are no longer needed, because a flush can happen at any time.
+    pub(crate) fn compact_log(&self, upto: AppliedState) {
+        let flushed = upto.index();
+        self.log.compaction_limit.raise(upto);
         if flushed > self.reported_flushed_index.load(Ordering::Relaxed) && self.is_running() {
             let (raft, reported_index) =
                 (self.raft.clone(), Arc::clone(&self.reported_flushed_index));

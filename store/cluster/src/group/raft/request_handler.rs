@@ -115,7 +115,7 @@ impl RaftGroup {
                 flushed
                     .map_err(NodeRequestError::unavailable)?
                     .map_err(NodeRequestError::unavailable)?;
-                self.compact_log();
+                self.compact_log(self.state.flushed());
                 Ok(RaftResponse::CompactingLog)
             }
             RaftRequest::TransferLeader { to, .. }

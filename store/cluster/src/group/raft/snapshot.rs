@@ -9,6 +9,7 @@
 use std::{io, path::PathBuf, sync::Arc};
 
 use openraft::RaftSnapshotBuilder;
+use parking_lot::Mutex;
 
 use super::types::{RaftTypes, Snapshot, SnapshotMeta};
 use crate::{
@@ -63,41 +64,65 @@ pub(super) fn applied_snapshot(state: &Arc<GroupStateStore>) -> Option<Snapshot>
     })
 }
 
-/// Snapshot of the flushed state; `None` if nothing is flushed.
-fn flushed_snapshot(
-    state: &Arc<GroupStateStore>,
-    fault_injection: Option<FaultInjection>,
-) -> Option<Snapshot> {
-    let flushed = match fault_injection {
-        Some(FaultInjection::CutUnflushed) => state.applied(),
-        _ => state.flushed(),
-    };
-    flushed.log_id?;
-    Some(Snapshot {
-        meta: snapshot_meta(&flushed),
-        snapshot: SnapshotSource::CurrentState(Arc::clone(state)),
-    })
+/// Position up to which a compaction of the log was requested. openraft builds the snapshot later,
+/// and a flush in between must not extend the compaction to entries that a backup still needs.
+#[derive(Clone, Default)]
+pub(super) struct CompactionLimit(Arc<Mutex<AppliedState>>);
+
+impl CompactionLimit {
+    /// Allows compaction up to `flushed`.
+    pub(super) fn raise(&self, flushed: AppliedState) {
+        let mut limit = self.0.lock();
+        if flushed.log_id > limit.log_id {
+            *limit = flushed;
+        }
+    }
+
+    /// Returns the earlier of `flushed` and the limit, if there is one.
+    fn cap(&self, flushed: AppliedState) -> AppliedState {
+        let limit = self.0.lock().clone();
+        if limit.log_id.is_some() && limit.log_id < flushed.log_id {
+            return limit;
+        }
+        flushed
+    }
 }
 
 /// Snapshot builder that flushes only if nothing has been flushed yet. The snapshot reports the
 /// flushed position to openraft, which compacts the log up to it.
 pub(crate) struct FlushedSnapshotBuilder {
     pub(super) state: Arc<GroupStateStore>,
+    pub(super) limit: CompactionLimit,
     pub(super) fault_injection: Option<FaultInjection>,
+}
+
+impl FlushedSnapshotBuilder {
+    /// Snapshot of the flushed state; `None` if nothing is flushed.
+    fn flushed_snapshot(&self) -> Option<Snapshot> {
+        let flushed = match self.fault_injection {
+            Some(FaultInjection::CutUnflushed) => self.state.applied(),
+            _ => self.limit.cap(self.state.flushed()),
+        };
+        flushed.log_id?;
+        Some(Snapshot {
+            meta: snapshot_meta(&flushed),
+            snapshot: SnapshotSource::CurrentState(Arc::clone(&self.state)),
+        })
+    }
 }
 
 impl RaftSnapshotBuilder<RaftTypes> for FlushedSnapshotBuilder {
     type SnapshotData = SnapshotSource;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        if let Some(snapshot) = flushed_snapshot(&self.state, self.fault_injection) {
+        if let Some(snapshot) = self.flushed_snapshot() {
             return Ok(snapshot);
         }
         let state = Arc::clone(&self.state);
         run_blocking(move || state.flush())
             .await?
             .map_err(io::Error::other)?;
-        flushed_snapshot(&self.state, self.fault_injection)
+        self.flushed_snapshot()
             .ok_or_else(|| io::Error::other("no entry has been applied yet"))
     }
 }

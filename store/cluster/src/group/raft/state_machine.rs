@@ -600,6 +600,7 @@ impl RaftStateMachine<RaftTypes> for GroupStateMachine {
     async fn get_snapshot_builder(&mut self) -> FlushedSnapshotBuilder {
         FlushedSnapshotBuilder {
             state: Arc::clone(&self.state),
+            limit: self.log.compaction_limit.clone(),
             fault_injection: self.fault_injection,
         }
     }

@@ -162,6 +162,7 @@ impl Erasure<'_> {
         if bounds.is_none_or(|(first, _)| first > round.index) {
             return Ok(ErasureStep::NeedsLogRewrite);
         }
+        let flushed = self.group.state().flushed();
         let yields_to_backup = self.urgency < Urgency::Late || !self.has_waited;
         if yields_to_backup && self.group.archived_before_flushed().is_some() {
             return Ok(ErasureStep::Waits(
@@ -179,7 +180,7 @@ impl Erasure<'_> {
                 "another replica still needs the Raft log",
             ));
         }
-        self.group.purge_log();
+        self.group.purge_log(flushed);
         Ok(ErasureStep::Waits("the Raft log is not compacted yet"))
     }
 }

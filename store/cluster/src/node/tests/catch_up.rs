@@ -385,7 +385,7 @@ async fn log_only_replica_that_cannot_be_rebuilt_stops_at_the_log_limit() {
     let replica = cluster.nodes[&id].inner.group(ONE).unwrap();
     let flushed = replica.state().flush().unwrap().index();
     wait_until("the purge", || {
-        replica.purge_log();
+        replica.purge_log(replica.state().flushed());
         replica.log().purged_index() >= flushed
     })
     .await;

@@ -149,8 +149,41 @@ async fn unarchived_entries_survive_the_second_replica() {
     let group = node.inner.group(ONE).unwrap();
     propose(node, 20..21, 100).await;
     group.state().flush().unwrap();
-    group.purge_log();
+    group.purge_log(group.state().flushed());
     wait_purged(node, last).await;
+}
+
+#[tokio::test]
+async fn a_later_flush_does_not_extend_a_compaction() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    node.keep_log_after(ONE, Some(0));
+    let group = node.inner.group(ONE).unwrap();
+    propose(&node, 0..5, 100).await;
+    let archived = group.state().flush().unwrap();
+    let index = archived.index();
+    // A skipped command, for example, flushes between the decision and the compaction.
+    propose(&node, 5..7, 100).await;
+    group.state().flush().unwrap();
+    group.compact_log(archived);
+    wait_purged(&node, index).await;
+    assert_eq!(read_log(&node, index, usize::MAX).len(), 2);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn entries_retained_for_a_backup_survive_a_restart() {
+    let mut cluster = Cluster::new(1, |_| {}).await;
+    let id = cluster.leader(ONE).await;
+    let node = &cluster.nodes[&id];
+    node.keep_log_after(ONE, Some(0));
+    propose(node, 0..5, 100).await;
+    let after = node.inner.group(ONE).unwrap().state().applied().index() - 1;
+    let before = read_log(node, after, 1);
+    cluster.add_voters(ONE).await;
+    cluster.stop(id).await;
+    cluster.start(id).await;
+    assert_eq!(read_log(&cluster.nodes[&id], after, 1), before);
 }
 
 #[tokio::test]

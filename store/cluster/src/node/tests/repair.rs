@@ -24,7 +24,7 @@ fn replica(cluster: &Cluster, id: NodeId, shard: ShardId) -> Arc<RaftGroup> {
 async fn purge(replica: &RaftGroup) {
     let flushed = replica.state().flush().unwrap().index();
     until("the purge", || {
-        replica.purge_log();
+        replica.purge_log(replica.state().flushed());
         replica.log().purged_index() >= flushed
     })
     .await;
