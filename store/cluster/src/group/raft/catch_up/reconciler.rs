@@ -210,9 +210,12 @@ impl Reconciler<'_> {
                     },
                     Step::Record(change) => {
                         for (key, is_damaged) in mem::take(&mut lost) {
-                            // A part has the key of its record, which reveals its absence.
-                            let marks_loss = is_damaged && key != change.0;
-                            waiting.extend(self.salvage(key, marks_loss).await?);
+                            let salvaged = self.salvage(key, is_damaged).await?;
+                            // A part needs no placeholder: it has the key of its record, which
+                            // reveals its absence.
+                            waiting.extend(salvaged.filter(|(key, body)| {
+                                *key != change.0 || body.as_deref() != Some(LOST_BODY)
+                            }));
                         }
                         for body in waiting.drain(..) {
                             write(&mut batch, KeySpace::Body, body);
