@@ -107,9 +107,11 @@ impl Site {
         for user in USERS {
             let mut client = Client::login(self.node().port("imap"), user).unwrap();
             for _ in 0..2 {
-                let mut text = format!("Subject: letter {}\r\n\r\n", self.mail.len());
+                // A rollback repeats the numbers, and a restore skips identical messages.
+                let (number, now) = (self.mail.len(), Utc::now());
+                let mut text = format!("Subject: letter {number}\r\n\r\n{now}\r\n");
                 for line in 0..1_500 {
-                    let noise = blake3::hash(format!("{} {line}", self.mail.len()).as_bytes());
+                    let noise = blake3::hash(format!("{number} {line}").as_bytes());
                     text += &format!("{noise}\r\n");
                 }
                 let append = format!("APPEND INBOX {{{}+}}\r\n{text}", text.len());
