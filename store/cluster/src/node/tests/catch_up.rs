@@ -214,7 +214,7 @@ async fn replica_with_a_damaged_index_gets_everything() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs --system"]
-async fn leader_with_a_damaged_body_keeps_the_quorum_and_passes_over_it() {
+async fn leader_with_a_damaged_body_keeps_the_quorum_and_blocks_no_catch_up() {
     let mut absence = Absence::new(short_log, 0..1, 1..25).await;
     let leader = absence.cluster.nodes[&absence.leader].inner.group(ONE);
     let leader = leader.unwrap();
@@ -228,7 +228,7 @@ async fn leader_with_a_damaged_body_keeps_the_quorum_and_passes_over_it() {
         }
     }
     absence.cluster.start(absence.absent).await;
-    // The transfer ends although no scrub runs.
+    // No scrub runs yet: the leader passes over the body, or transfers its leadership.
     absence.wait_for_keys(13..25).await;
     assert!(leader.is_running());
     absence.cluster.put(ONE, 25, &content(25)).await;
