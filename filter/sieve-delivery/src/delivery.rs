@@ -18,7 +18,8 @@ use mailrook_net::BlockingPool;
 use mailrook_sieve_store::SieveStore;
 use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{
-    AccountDirectory, DeliveryRequest, MailboxRecipient, Mailstore, OperationTracker, StoreError,
+    AccountDirectory, DeliveryRequest, MailboxRecipient, Mailstore, OperationTracker,
+    PreparedMessage, StoreError,
     namespaces::NamespaceCache,
     shard::{CommandRefusal, DeliveryOutcome, SieveDeliveryRefusal, TrackingId},
 };
@@ -63,6 +64,9 @@ const VERSION_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// Result for each recipient of a delivery, in order.
 pub type DeliveryOutcomes = Vec<Result<DeliveryOutcome, StoreError>>;
+
+/// Recipient whose command is ready; it has no plan if it has no scripts.
+type PlannedRecipient<'a, 'k> = (Attempt<'a>, &'k mut Knowledge, Option<Box<Plan>>);
 
 /// Node services that [`SieveDelivery`] depends on.
 pub struct SieveDependencies {
@@ -247,7 +251,8 @@ impl SieveDelivery {
         Ok(all.into_iter().filter_map(|(_, of)| of.outcome).collect())
     }
 
-    /// Makes one attempt for each of these recipients, in one call to the store.
+    /// Makes one attempt for each of these recipients, in one call to the store for the message and
+    /// one for each shared edit of it.
     async fn round(
         &self,
         sequence: &mut OperationTracker,
@@ -261,7 +266,7 @@ impl SieveDelivery {
         }
         let prepared = join_all(preparing).await;
         let is_late = started.elapsed() > DURATION_MAX;
-        let (mut sent, mut copies, mut actions) = (Vec::new(), Vec::new(), Vec::new());
+        let mut batches: Vec<(Arc<PreparedMessage>, Vec<PlannedRecipient<'_, '_>>)> = Vec::new();
         for ((attempt, knowledge), preparation) in due.into_iter().zip(prepared) {
             knowledge.attempts += 1;
             let plan = match preparation {
@@ -281,18 +286,41 @@ impl SieveDelivery {
                     continue;
                 }
             };
-            copies.push(match &plan {
+            let edit = plan.as_ref().and_then(|plan| plan.shared_edit.as_ref());
+            let message = Arc::clone(edit.map_or(&request.message, |edit| &edit.message));
+            let known = batches.iter().position(|(of, _)| Arc::ptr_eq(of, &message));
+            match known {
+                Some(at) => batches[at].1.push((attempt, knowledge, plan)),
+                None => batches.push((message, vec![(attempt, knowledge, plan)])),
+            }
+        }
+        for (message, batch) in batches {
+            // Otherwise the next round defers these recipients.
+            if started.elapsed() <= DURATION_MAX {
+                self.send(sequence, request, message, batch).await;
+            }
+        }
+    }
+
+    /// Delivers one version of the message to its recipients.
+    async fn send(
+        &self,
+        sequence: &mut OperationTracker,
+        request: &mut DeliveryRequest,
+        message: Arc<PreparedMessage>,
+        sent: Vec<PlannedRecipient<'_, '_>>,
+    ) {
+        let (mut copies, mut actions) = (Vec::new(), Vec::new());
+        for (attempt, _, plan) in &sent {
+            copies.push(match plan {
                 Some(plan) => plan.adjust(attempt.copy),
                 None => attempt.copy.clone(),
             });
             actions.push(plan.as_ref().map(|plan| plan.actions.clone()));
-            sent.push((attempt, knowledge, plan));
-        }
-        if sent.is_empty() {
-            return;
         }
         let confirmed_acks = mem::take(&mut request.confirmed_acks);
         let delivery = DeliveryRequest {
+            message,
             recipients: copies,
             confirmed_acks,
             ..request.clone()

@@ -8,9 +8,16 @@ use std::sync::{
 use bytes::Bytes;
 use mailrook_sieve::Message;
 use mailrook_store_api::{PreparedMessage, StoreError, decompress_chunk};
+use tokio::sync::Mutex;
 
 /// Maximum size of a message that is hashed or signed on an async thread: well under a millisecond.
 const INLINE_BYTES_MAX: usize = 64 << 10;
+
+/// Maximum edited versions that recipients share. Each takes a call to the store.
+const SHARED_VERSIONS_MAX: usize = 4;
+
+/// Edited header, and the message that has it.
+type SharedVersion = (Vec<u8>, Arc<PreparedMessage>);
 
 /// Text of a message, shared by its recipients.
 pub(crate) struct MessageText {
@@ -19,6 +26,7 @@ pub(crate) struct MessageText {
     whole: OnceLock<Result<Bytes, StoreError>>,
     /// Size of the edited copies that recipients have reserved.
     copied_bytes: AtomicU64,
+    shared_versions: Mutex<Vec<SharedVersion>>,
 }
 
 impl MessageText {
@@ -28,6 +36,7 @@ impl MessageText {
             first_chunk: OnceLock::new(),
             whole: OnceLock::new(),
             copied_bytes: AtomicU64::new(0),
+            shared_versions: Mutex::default(),
         }
     }
 
@@ -75,6 +84,31 @@ impl MessageText {
             None => self.read_whole().await?,
         };
         Ok(text.slice(..Message::parse(&text).header().len()))
+    }
+
+    /// Returns the message with its header replaced.
+    pub(crate) async fn with_header(self: &Arc<Self>, header: &[u8]) -> Result<Bytes, StoreError> {
+        let (old, whole) = (self.read_header().await?, self.read_whole().await?);
+        Ok([header, &whole[old.len()..]].concat().into())
+    }
+
+    /// Prepares the message with this header, once for all recipients. Returns `None` if there are
+    /// too many versions.
+    pub(crate) async fn shared_version(
+        self: &Arc<Self>,
+        header: Vec<u8>,
+    ) -> Result<Option<Arc<PreparedMessage>>, StoreError> {
+        let mut versions = self.shared_versions.lock().await;
+        if let Some((_, message)) = versions.iter().find(|(known, _)| *known == header) {
+            return Ok(Some(Arc::clone(message)));
+        }
+        if versions.len() == SHARED_VERSIONS_MAX {
+            return Ok(None);
+        }
+        let text = self.with_header(&header).await?;
+        let message = Arc::new(offload(text.len(), move || PreparedMessage::new(&text)).await??);
+        versions.push((header, Arc::clone(&message)));
+        Ok(Some(message))
     }
 
     fn decompress(&self, chunks: usize) -> Result<Bytes, StoreError> {

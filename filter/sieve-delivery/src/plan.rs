@@ -1,6 +1,7 @@
 //! Translation of a run's actions into the store's command.
 
 mod automatic;
+mod edited_header;
 mod event;
 mod redirect;
 mod shared_mailbox;
@@ -11,7 +12,7 @@ use std::{iter::successors, sync::Arc};
 
 use bytes::Bytes;
 use mailrook_sieve::{Action, ActionKind, Outcome, Store};
-use mailrook_sieve_mail::reject_reply_text;
+use mailrook_sieve_mail::{reject_reply_text, split_delivery_fields};
 use mailrook_store_api::{
     MailboxRecipient, PreparedActions, PreparedMessage, StoreError, batch_jobs,
     guest_access::is_reserved_name,
@@ -34,6 +35,10 @@ const COMMAND_BYTES_MAX: usize = 320 << 10;
 /// Maximum edited versions of one message. Each is a full copy in memory.
 const EDITED_VERSIONS_MAX: usize = 4;
 
+/// Size from which recipients share an edited message. It costs a command of its own, but above this
+/// size each unshared copy would cost an upload.
+const SHARED_EDIT_BYTES_MIN: u32 = 128 << 10;
+
 /// Error text for when the recipients' scripts have created too many edited copies of a message.
 const EDITS_REFUSED: &str =
     "the message is too large to change its header for each of its many recipients";
@@ -47,6 +52,14 @@ pub(crate) struct Plan {
     pub(crate) limited_recipients: u64,
     /// Script that discards or rejects the accepted message, if the account stores no copy.
     pub(crate) dropped_by: Option<String>,
+    pub(crate) shared_edit: Option<SharedEdit>,
+}
+
+/// Edited message that is delivered in place of the original. Unlike a body in the actions, it is
+/// stored with a prefix, so recipients whose scripts make the same edit share it.
+pub(crate) struct SharedEdit {
+    pub(crate) message: Arc<PreparedMessage>,
+    prefix: Bytes,
 }
 
 /// Plan under construction.
@@ -69,6 +82,7 @@ impl Plan {
             failures: chain.failures.clone(),
             limited_recipients: 0,
             dropped_by: None,
+            shared_edit: None,
         }
     }
 
@@ -83,7 +97,9 @@ impl Plan {
                 .find(|name| name.as_str().to_lowercase() == asked)
         });
         let created = created.filter(|_| copy.instead_of.is_none());
+        let edit = self.shared_edit.as_ref();
         MailboxRecipient {
+            prefix: edit.map_or(&copy.prefix, |edit| &edit.prefix).clone(),
             mailbox: created.or_else(|| copy.mailbox.clone()),
             ..copy.clone()
         }
@@ -168,6 +184,9 @@ impl Planner<'_> {
         if versions <= EDITED_VERSIONS_MAX {
             let Attempt { service, text, .. } = self.attempt;
             self.may_edit = text.reserve_copies(versions, service.edited_bytes_max);
+            if self.may_edit && versions == 1 && text.prepared.size() >= SHARED_EDIT_BYTES_MIN {
+                self.plan.shared_edit = self.share_edit(&outcome.actions).await?;
+            }
             self.add_actions(outcome).await?;
             if self.command_len() <= COMMAND_BYTES_MAX {
                 return Ok(());
@@ -182,6 +201,25 @@ impl Planner<'_> {
         }
         self.keep();
         Ok(())
+    }
+
+    /// Shares the only edited version, if it is stored and no action needs the original.
+    async fn share_edit(&self, actions: &[Action]) -> Result<Option<SharedEdit>, StoreError> {
+        let mut stored = None;
+        for action in actions {
+            match (&action.kind, &action.header) {
+                (ActionKind::Store(_) | ActionKind::Redirect { .. }, None) => return Ok(None),
+                (ActionKind::Store(_), Some(header)) => stored = Some(header),
+                _ => {}
+            }
+        }
+        let Some(header) = stored else {
+            return Ok(None);
+        };
+        let (prefix, header) = edited_header::extract_fields(header, &self.attempt.copy.prefix);
+        let message = self.attempt.text.shared_version(header).await?;
+        let prefix = Bytes::from(prefix);
+        Ok(message.map(|message| SharedEdit { message, prefix }))
     }
 
     async fn add_actions(&mut self, outcome: &Outcome) -> Result<(), StoreError> {
@@ -240,6 +278,7 @@ impl Planner<'_> {
         let mut filing = Filing {
             flags: flags(&store.flags),
             body: match &action.header {
+                Some(_) if self.plan.shared_edit.is_some() => None,
                 Some(header) if self.may_edit => Some(self.edited(header).await?),
                 Some(_) => {
                     self.fail(action, EDITS_REFUSED);
@@ -327,23 +366,18 @@ impl Planner<'_> {
         if let Some((_, index)) = self.versions.iter().find(|(known, _)| known == header) {
             return Ok(*index);
         }
-        let message = self.with_header(header).await?;
+        let message = self.attempt.text.with_header(header).await?;
         let index = self.add_body(message).await?;
         self.versions.push((Arc::clone(header), index));
         Ok(index)
     }
 
-    /// Returns the message with its header replaced.
-    async fn with_header(&self, header: &[u8]) -> Result<Bytes, StoreError> {
-        let text = self.attempt.text;
-        let (old, whole) = (text.read_header().await?, text.read_whole().await?);
-        Ok([header, &whole[old.len()..]].concat().into())
-    }
-
-    /// Returns the header as the script first saw it.
+    /// Returns the unedited header without this delivery's fields. They are no sign of a loop, and a
+    /// notice must not disclose the account behind an alias.
     async fn original_header(&self) -> Result<Vec<u8>, StoreError> {
         let header = self.attempt.text.read_header().await?;
-        Ok([&self.attempt.copy.prefix[..], &header[..]].concat())
+        let (_, added) = split_delivery_fields(&self.attempt.copy.prefix);
+        Ok([added, &header[..]].concat())
     }
 
     async fn add_body(&mut self, message: Bytes) -> Result<u32, StoreError> {
@@ -364,7 +398,9 @@ impl Planner<'_> {
 
     fn command_len(&self) -> usize {
         let actions = &self.plan.actions;
-        let bodies = actions.bodies.iter().chain([&self.attempt.text.prepared]);
+        let edit = self.plan.shared_edit.as_ref();
+        let message = edit.map_or(&self.attempt.text.prepared, |edit| &edit.message);
+        let bodies = actions.bodies.iter().chain([message]);
         actions.encoded_len() + bodies.map(|body| body.metadata_len()).sum::<usize>()
     }
 }

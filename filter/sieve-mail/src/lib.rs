@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `vacation`, and the vacation setting | [`check_vacation`], [`vacation_key`], [`vacation_period`], [`vacation_reply`] |
 //! | `notify` | [`notification`] |
-//! | `redirect` | [`is_redirect_loop`] |
+//! | `redirect` | [`is_redirect_loop`], after [`split_delivery_fields`] |
 //! | `reject`, `ereject` | [`reject_reply_text`] in the SMTP dialogue, [`reject_notice`] after it |
 //! | a script that failed | [`ScriptFailure::notice`] |
 //!
@@ -14,6 +14,7 @@
 //! *Architecture Invariant:* this crate has no I/O, clock or randomness, and remembers nothing. The
 //! caller tracks which senders have received a reply, and signs and queues the mail.
 
+mod delivery_fields;
 mod failure;
 mod notify;
 mod redirect;
@@ -25,6 +26,7 @@ mod trigger;
 mod vacation;
 mod writer;
 
+pub use delivery_fields::{SPAM_FLAG, delivery_prefix, split_delivery_fields};
 pub use failure::{ScriptFailure, Setting};
 pub use notify::notification;
 pub use redirect::{MARK_FIELD, is_redirect_loop};

@@ -3,13 +3,14 @@
 use mailrook_mime::parse_header_fields;
 use mailrook_types::Address;
 
-/// Field in which each redirect records the account's address (RFC 9228).
+/// Field in which each delivery and redirect records the account's address (RFC 9228).
 pub const MARK_FIELD: &str = "Delivered-To";
 
 /// Maximum addresses that a message may have passed through. Local hops add no `Received`.
 const HOPS_MAX: usize = 10;
 
 /// True if the message has passed through `owner` or `target`, or through too many addresses.
+/// `header` excludes the fields of this delivery.
 pub fn is_redirect_loop(header: &[u8], owner: &Address, target: &Address) -> bool {
     let addresses = [owner, target].map(ToString::to_string);
     let marks = parse_header_fields(header).filter(|field| field.has_name(MARK_FIELD));

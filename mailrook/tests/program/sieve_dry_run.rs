@@ -194,6 +194,12 @@ fn loops_and_spam_are_kept_instead_of_redirected() {
     let spam = "X-Spam-Status: Yes, score=6.3 required=5.0\n";
     for (target, field, suppressed, kept) in [
         ("c@example.net", "", None, None),
+        (
+            "c@example.net",
+            "Return-Path: <>\nX-Original-To: a@example.org\nDelivered-To: alice@example.org\n",
+            None,
+            None,
+        ),
         ("Alice+x@example.org", "", Some("loop"), Some("INBOX")),
         (
             "c@example.net",

@@ -5,6 +5,7 @@
 //! Retrying after a lost response does not create a duplicate: the shard deduplicates each delivery
 //! by a key derived from the queued message's id, or by the key of its transmission.
 
+mod delivery_fields;
 mod direct_filing;
 mod external_accounts;
 mod resolution;
@@ -12,7 +13,6 @@ mod results;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_sieve_delivery::{IncomingRecipient, SieveDelivery};
 use mailrook_store_api::{
@@ -22,16 +22,16 @@ use mailrook_store_api::{
     meta::{LocalRecipient, RecipientResolution},
     shard::{
         ClaimedDeliveryJob, DeduplicationKey, DeliveryAckConfirmation, DeliveryOutcome,
-        QueuedEnvelope, QueuedMessageOrigin, QueuedRecipient,
+        QueuedMessageOrigin, QueuedRecipient,
     },
 };
 use mailrook_trace::note_for;
 use mailrook_types::{
-    AccountId, Address, Domain, Flags, MailboxName, ReversePath, SpecialUse,
-    message_memory::message_peak,
+    AccountId, Address, Domain, Flags, MailboxName, SpecialUse, message_memory::message_peak,
 };
 
 use self::{
+    delivery_fields::final_prefix,
     resolution::{AddressTargets, SUBADDRESS_SEPARATOR},
     results::{
         deferred_result, missing_result, no_backends_result, requeued_result, result_priority,
@@ -279,15 +279,20 @@ impl LocalTransport {
         // deliver a message that another runner has delivered in the meantime.
         let begun = TransmissionBegin::now();
         let envelope = &attempt.job.envelope;
-        let prefix = final_prefix(envelope);
-        let recipient = |(target, _): &Target<'_>| MailboxRecipient {
-            account: target.account,
-            mailbox: target.mailbox.clone(),
-            instead_of: None,
-            prefix: prefix.clone(),
-            flags: Flags::default(),
-        };
-        let mut recipients: Vec<_> = targets.iter().map(recipient).collect();
+        let mut addressed = Vec::with_capacity(targets.len());
+        let mut recipients = Vec::with_capacity(targets.len());
+        for &(target, queued) in targets {
+            let address = self.addressed_as(envelope, (target, queued)).await;
+            let address = address.map_err(|error| store_error_result(&error))?;
+            recipients.push(MailboxRecipient {
+                account: target.account,
+                mailbox: target.mailbox.clone(),
+                instead_of: None,
+                prefix: final_prefix(envelope, &address, &target.address),
+                flags: Flags::default(),
+            });
+            addressed.push(address);
+        }
         self.mailstore.resolve_subaddresses(&mut recipients).await;
         if provenance(envelope).is_junk {
             // Spam that was queued for a back end names no mailbox.
@@ -313,11 +318,6 @@ impl LocalTransport {
         let delivered = match &self.sieve {
             Some(sieve) => {
                 let mail = incoming_mail(envelope);
-                let mut addressed = Vec::with_capacity(targets.len());
-                for target in targets {
-                    let address = self.addressed_as(envelope.origin, *target).await;
-                    addressed.push(address.map_err(|error| store_error_result(&error))?);
-                }
                 let mut recipients = Vec::with_capacity(targets.len());
                 for ((account, recipient), envelope_to) in targets.iter().zip(&addressed) {
                     let original = recipient.original_recipient.as_ref();
@@ -367,25 +367,6 @@ impl LocalTransport {
         let mut mailboxes = list.mailboxes.into_iter();
         let junk = mailboxes.find(|mailbox| mailbox.special_use == Some(SpecialUse::Junk));
         junk.map(|mailbox| mailbox.name)
-    }
-
-    /// Returns the address that scripts see as the envelope recipient. A deferred copy is queued for
-    /// the account, with the address from RCPT as its ORCPT, unless the client chose its own.
-    async fn addressed_as(
-        &self,
-        origin: QueuedMessageOrigin,
-        (account, recipient): Target<'_>,
-    ) -> Result<Address, StoreError> {
-        let original = recipient.original_recipient.as_ref();
-        let original = original.filter(|_| origin.transmission_key().is_some());
-        if let Some(address) = original.and_then(|(_, named)| Address::parse_lenient(named).ok())
-            && let RecipientResolution::Local { accounts, .. } =
-                self.directory.resolve(&address).await?
-            && accounts.iter().any(|to| to.account == account.account)
-        {
-            return Ok(address);
-        }
-        Ok(recipient.address.clone())
     }
 
     /// Reads and prepares the message once memory is available.
@@ -482,15 +463,6 @@ fn targets<'a>(
         }
     }
     targets
-}
-
-/// Header fields that the final delivery prepends (RFC 5321 §4.4).
-fn final_prefix(envelope: &QueuedEnvelope) -> Bytes {
-    let return_path = match &envelope.reverse_path {
-        ReversePath::Null => "Return-Path: <>\r\n".to_owned(),
-        ReversePath::Address(address) => format!("Return-Path: <{address}>\r\n"),
-    };
-    Bytes::from([return_path.as_bytes(), &envelope.prefix].concat())
 }
 
 /// Traces the targets of a queued address that is an alias, or whose account has been renamed. Their

@@ -16,6 +16,7 @@ use mailrook_filter_api::{
     ReceivedMessage, RecipientInfo, STATUS_FIELD, SenderAuthentication, SmtpConnectionInfo,
     SmtpFilter,
 };
+use mailrook_mailauth::remove_fields;
 use mailrook_smtp_proto::{MailCommand, SmtpServiceKind};
 use mailrook_store_api::meta::LoginAccount;
 use parking_lot::Mutex;
@@ -174,6 +175,7 @@ impl GuardedFilterSession {
     /// Filters a message, or accepts it with a marker header if the filter has failed.
     pub(crate) async fn judge_message(&mut self, message: ReceivedMessage<'_>) -> MessageVerdict {
         let time_limit = self.shared.settings.timeouts.filter_message;
+        let octets = message.octets.clone();
         let said = match self.state.get_mut() {
             State::NoFilter => return MessageVerdict::Deliver(DeliveryInstructions::default()),
             State::Trusted => {
@@ -191,8 +193,13 @@ impl GuardedFilterSession {
         };
         said.unwrap_or_else(|| {
             let mark = format!("{STATUS_FIELD}: Unknown, not scored because the filter failed\r\n");
+            // Scripts and clients would mistake the sender's verdict for ours.
+            let cleaned = remove_fields(&octets, |field| {
+                field.has_name("X-Spam-Flag") || field.has_name(STATUS_FIELD)
+            });
             MessageVerdict::Deliver(DeliveryInstructions {
                 header_fields: mark.into_bytes(),
+                replacement: cleaned.map(Into::into),
                 authentication: SenderAuthentication::Unavailable,
                 ..DeliveryInstructions::default()
             })

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use mailrook_sieve_delivery::{IncomingMail, IncomingRecipient};
+use mailrook_sieve_delivery::{IncomingMail, IncomingRecipient, delivery_prefix};
 use mailrook_smtp_proto::MailCommand;
 use mailrook_store_api::{
     DeliveryRequest, MailboxRecipient, OperationTracker, OutgoingMessage, PreparedMessage,
@@ -14,7 +13,7 @@ use mailrook_store_api::{
         LocalTarget, MessageProvenance, SenderStatus, TransportRequirements,
     },
 };
-use mailrook_types::{AccountId, Flags, ReversePath};
+use mailrook_types::{AccountId, Address, Flags, ReversePath};
 
 use crate::{
     delivery::{DeliveryContext, send},
@@ -70,7 +69,7 @@ pub(crate) async fn send_report(
     let is_journaled = due.has_journals && outgoing.is_some();
     match (user.filter(|_| !is_journaled), outgoing) {
         (Some(user), _) => Ok(ReportConfirmations {
-            copy: deliver(context, sequence, user, message, needs, key).await?,
+            copy: deliver(context, sequence, user, to, message, needs, key).await?,
             queued: Vec::new(),
         }),
         (None, Some(outgoing)) => {
@@ -124,6 +123,7 @@ async fn deliver(
     context: &DeliveryContext<'_>,
     sequence: &mut Option<OperationTracker>,
     user: &LoginAccount,
+    to: &Address,
     message: Arc<PreparedMessage>,
     requirements: TransportRequirements,
     key: DeduplicationKey,
@@ -133,7 +133,7 @@ async fn deliver(
         account,
         mailbox: None,
         instead_of: None,
-        prefix: Bytes::from_static(b"Return-Path: <>\r\n"),
+        prefix: delivery_prefix(&ReversePath::Null, to, &user.record.address, &[]).into(),
         flags: Flags::default(),
     };
     let delivery = DeliveryRequest {

@@ -4,6 +4,7 @@ mod backends;
 mod busy_clients;
 mod custody;
 mod delivery;
+mod delivery_fields;
 mod direct_submission;
 mod envelope_changes;
 mod faults;

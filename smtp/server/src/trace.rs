@@ -1,4 +1,4 @@
-//! Trace fields that each delivered copy gets: `Return-Path` and `Received` (RFC 5321 §4.4).
+//! The `Received` field that each accepted message gets (RFC 5321 §4.4).
 
 use std::{
     fmt::{self, Write},
@@ -7,9 +7,9 @@ use std::{
 
 use mailrook_net::TlsInfo;
 use mailrook_smtp_proto::SmtpServiceKind;
-use mailrook_types::{Address, Domain, ReversePath, Timestamp};
+use mailrook_types::{Address, Domain, Timestamp};
 
-/// Initial capacity for the trace fields, which is enough for common names and addresses.
+/// Initial capacity for the field, which is enough for common names and addresses.
 const FIELDS_CAPACITY: usize = 320;
 
 /// Data for `Received`, the same for all recipients of a message.
@@ -31,15 +31,6 @@ pub(crate) struct TraceInfo<'a> {
 }
 
 impl TraceInfo<'_> {
-    /// Trace fields for one recipient's copy. `Received` names only that recipient, so that others stay hidden.
-    pub(crate) fn trace_fields(&self, reverse_path: &ReversePath, recipient: &Address) -> Vec<u8> {
-        let mut fields = String::with_capacity(FIELDS_CAPACITY);
-        write!(fields, "Return-Path: {reverse_path}\r\n")
-            .and_then(|()| self.write_received(&mut fields, Some(recipient)))
-            .expect("writing to a string cannot fail");
-        fields.into_bytes()
-    }
-
     /// Formats the `Received` field. It omits the recipient if several share the same copy.
     pub(crate) fn received_field(&self, recipient: Option<&Address>) -> String {
         let mut field = String::with_capacity(FIELDS_CAPACITY);
@@ -117,13 +108,9 @@ mod tests {
             id: "abc.1",
             at: Timestamp::from_secs(0),
         };
-        let fields = trace.trace_fields(
-            &ReversePath::Null,
-            &Address::parse("u@example.test").unwrap(),
-        );
         assert_eq!(
-            String::from_utf8(fields).unwrap(),
-            "Return-Path: <>\r\nReceived: from client.test ([192.0.2.1])\r\n\tby mx.example.test with ESMTPSA id abc.1\r\n\
+            trace.received_field(Some(&Address::parse("u@example.test").unwrap())),
+            "Received: from client.test ([192.0.2.1])\r\n\tby mx.example.test with ESMTPSA id abc.1\r\n\
              \tfor <u@example.test>\r\n\ttls TLS_AES_256_GCM_SHA384 (TLSv1.3);\r\n\tThu, 1 Jan 1970 00:00:00 +0000\r\n"
         );
         let protocol = |service, tls: bool, authenticated, extended, smtputf8| {

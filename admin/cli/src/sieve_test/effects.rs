@@ -3,7 +3,8 @@
 use mailrook_sieve::{Action, ActionKind, Message, Store, Vacation};
 use mailrook_sieve_mail::{
     GeneratedMail, Suppression, Trigger, check_vacation, is_redirect_loop, notification,
-    parse_mailbox, reject_notice, reject_reply_text, vacation_period, vacation_reply,
+    parse_mailbox, reject_notice, reject_reply_text, split_delivery_fields, vacation_period,
+    vacation_reply,
 };
 use mailrook_types::{Address, ReversePath};
 
@@ -93,11 +94,13 @@ fn redirect_obstacle(address: &str, trigger: &Trigger<'_>) -> Option<(&'static s
         user.local = local;
     }
     let is_owner = |address: &Address| address.to_lowercase() == trigger.owner.to_lowercase();
+    // A message saved from a mailbox begins with the fields of its own delivery.
+    let (_, received) = split_delivery_fields(trigger.message);
     if trigger.is_spam {
         Some(("spam", "spam is not forwarded"))
     } else if is_owner(&target) || is_owner(&user) {
         Some(("loop", "mail loop: the target is the account itself"))
-    } else if is_redirect_loop(trigger.message, trigger.owner, &target) {
+    } else if is_redirect_loop(received, trigger.owner, &target) {
         Some(("loop", "mail loop, according to Delivered-To"))
     } else {
         None

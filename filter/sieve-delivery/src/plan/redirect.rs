@@ -8,7 +8,7 @@ use mailrook_filter_api::SenderAuthentication;
 use mailrook_mime::{HeaderField, parse_header_fields};
 use mailrook_rules::{AliasAccess, AliasSender};
 use mailrook_sieve::{Action, ActionKind};
-use mailrook_sieve_mail::{MARK_FIELD, Setting, is_redirect_loop};
+use mailrook_sieve_mail::{MARK_FIELD, Setting, is_redirect_loop, split_delivery_fields};
 use mailrook_store_api::{
     StoreError,
     meta::RecipientResolution,
@@ -19,7 +19,9 @@ use mailrook_store_api::{
 };
 use mailrook_types::{AccountId, Address, ReversePath};
 
-use super::{EDITS_REFUSED, Planner, event::Event, targets::Target};
+use super::{
+    EDITS_REFUSED, Planner, edited_header::without_delivery_fields, event::Event, targets::Target,
+};
 use crate::{ForwardedFields, RemoteRedirect, evaluation::tracking_id};
 
 /// Time for which an account remembers that it has redirected a message that another account
@@ -369,15 +371,17 @@ impl Planner<'_> {
             is_junk: false,
             ..self.attempt.mail.provenance
         };
+        let prefix = &self.attempt.copy.prefix;
         let Some(header) = &action.header else {
-            let prefix = &self.attempt.copy.prefix;
             return Ok(Content {
-                head: prefix.slice(return_path_len(prefix)..),
+                head: prefix.slice(split_delivery_fields(prefix).0.len()..),
                 edited: None,
                 provenance,
                 is_author_edited: false,
             });
         };
+        let header = without_delivery_fields(header, prefix);
+        let header = header.as_slice();
         // The site must not vouch for an author that the script made up, nor sign words that a
         // user's script has put into a local author's message.
         let would_be_signed = provenance.sender == SenderStatus::Submitted && self.is_users(action);
@@ -395,8 +399,7 @@ impl Planner<'_> {
         let (mut marks, left) = (fields(original, MARK_FIELD), fields(header, MARK_FIELD));
         marks.retain(|mark| !left.contains(mark));
         let head = marks.concat().into();
-        let message = self.with_header(&header[return_path_len(header)..]);
-        let message = message.await?;
+        let message = self.attempt.text.with_header(header).await?;
         let index = self.add_body(message.clone()).await?;
         Ok(Content {
             head,
@@ -496,11 +499,4 @@ fn authors_fields(header: &[u8]) -> impl Iterator<Item = &[u8]> {
     parse_header_fields(header)
         .filter(is_authors)
         .map(|field| field.raw)
-}
-
-/// Length of a leading `Return-Path` field, which only the final delivery adds (RFC 5321 §4.4).
-pub(super) fn return_path_len(header: &[u8]) -> usize {
-    let first = parse_header_fields(header).next();
-    let path = first.filter(|field| field.has_name("Return-Path"));
-    path.map_or(0, |field| field.raw.len())
 }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use mailrook_sieve::{Action, Store};
+use mailrook_sieve_mail::split_delivery_fields;
 use mailrook_store_api::{
     StoreError,
     guest_access::{
@@ -17,7 +18,8 @@ use mailrook_store_api::{
 use mailrook_types::{MailboxName, Rights};
 
 use super::{
-    EDITS_REFUSED, Planner, event::Event, flags, redirect::return_path_len, targets::Target,
+    EDITS_REFUSED, Planner, edited_header::without_delivery_fields, event::Event, flags,
+    targets::Target,
 };
 use crate::delivery::Attempt;
 
@@ -113,7 +115,8 @@ impl Planner<'_> {
         let mut body = None;
         match &action.header {
             Some(header) if self.may_edit => {
-                let header = Arc::from(&header[return_path_len(header)..]);
+                let header =
+                    Arc::<[u8]>::from(without_delivery_fields(header, &attempt.copy.prefix));
                 body = Some(self.edited(&header).await?);
             }
             header => {
@@ -121,7 +124,7 @@ impl Planner<'_> {
                     self.fail(action, EDITS_REFUSED);
                 }
                 let prefix = &attempt.copy.prefix;
-                envelope.prefix = prefix[return_path_len(prefix)..].to_vec();
+                envelope.prefix = split_delivery_fields(prefix).1.to_vec();
             }
         }
         let target = LocalTarget {

@@ -58,6 +58,10 @@ impl LocalTransport {
     ) -> DeliveryResult {
         let envelope = &attempt.job.envelope;
         let filing = recipient.target.as_ref().and_then(|to| to.filing.as_ref());
+        let original_to = match self.addressed_as(envelope, (target, recipient)).await {
+            Ok(address) => address,
+            Err(error) => return store_error_result(&error),
+        };
         let delivery = DeliveryRequest {
             message: Arc::clone(message),
             received: envelope.received,
@@ -68,7 +72,7 @@ impl LocalTransport {
                 account: target.account,
                 mailbox: target.mailbox.clone(),
                 instead_of: None,
-                prefix: final_prefix(envelope),
+                prefix: final_prefix(envelope, &original_to, &target.address),
                 flags: filing.map(|of| of.flags.clone()).unwrap_or_default(),
             }],
             confirmed_acks: Vec::new(),

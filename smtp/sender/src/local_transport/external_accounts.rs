@@ -118,7 +118,7 @@ impl LocalTransport {
                 account: account.id,
                 mailbox: None,
                 instead_of: None,
-                prefix: final_prefix(envelope),
+                prefix: final_prefix(envelope, &recipient.address, &account.address),
                 flags: Flags::default(),
             },
             mail: incoming_mail(envelope),

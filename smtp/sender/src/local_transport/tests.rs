@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use mailrook_store_api::{
     MailstoreCalls, OutgoingMessage,
     meta::{MetaCommand, MetaReply, NewAccount},
     shard::{JobClaimRequest, MailboxRef, MessageProvenance, NewDeliveryJob, shard_query},
 };
 use mailrook_store_memory::MemoryCluster;
-use mailrook_types::{ShardId, StoreClientId, Timestamp};
+use mailrook_types::{ReversePath, ShardId, StoreClientId, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use super::*;

@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::join_all;
-use mailrook_sieve_delivery::{IncomingMail, IncomingRecipient};
+use mailrook_sieve_delivery::{IncomingMail, IncomingRecipient, SPAM_FLAG, delivery_prefix};
 use mailrook_smtp_proto::SmtpReply;
 use mailrook_store_api::{
     DeliveryRequest, MailboxRecipient, Mailstore, OperationTracker, StoreError,
@@ -46,9 +46,10 @@ impl DeliveryPlan {
         };
         let mut known: HashMap<AccountId, usize> = HashMap::new();
         for rcpt in rcpts {
-            let mut prefix = trace.trace_fields(reverse_path, &rcpt.resolved.address);
-            prefix.extend_from_slice(fields);
-            let prefix = Bytes::from(prefix);
+            // A copy names only its own recipient, so that others stay hidden.
+            let to = &rcpt.resolved.address;
+            let mut added = trace.received_field(Some(to)).into_bytes();
+            added.extend_from_slice(fields);
             let mut targets = Vec::with_capacity(rcpt.resolved.targets.len());
             for target in &rcpt.resolved.targets {
                 targets.push(*known.entry(target.account).or_insert_with(|| {
@@ -56,7 +57,7 @@ impl DeliveryPlan {
                         account: target.account,
                         mailbox: target.mailbox.clone(),
                         instead_of: None,
-                        prefix: prefix.clone(),
+                        prefix: delivery_prefix(reverse_path, to, &target.address, &added).into(),
                         flags: Flags::default(),
                     });
                     plan.recipients.len() - 1
@@ -67,7 +68,8 @@ impl DeliveryPlan {
         plan
     }
 
-    /// Redirects the copies for these accounts to their Junk mailbox, even if a subaddress named another mailbox.
+    /// Flags the copies for these accounts as spam, and redirects them to Junk, even if a subaddress
+    /// named another mailbox.
     pub(super) async fn redirect_to_junk(
         &mut self,
         shared: &SmtpServerState,
@@ -81,6 +83,7 @@ impl DeliveryPlan {
             let junk = junk_mailbox::junk_mailbox_name(mailstore, copy.account).await;
             let asked = mem::replace(&mut copy.mailbox, junk);
             copy.instead_of = asked.or_else(|| Some(MailboxName::inbox()));
+            copy.prefix = Bytes::from([&copy.prefix[..], SPAM_FLAG].concat());
             count(&shared.metrics.copies_junk);
         }))
         .await;

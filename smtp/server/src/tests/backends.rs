@@ -231,7 +231,7 @@ async fn mail_for_a_switching_account_is_queued_and_delivered_after_the_cutover(
     assert!(
         mail[0]
             .0
-            .starts_with("Return-Path: <a@client.test>\r\nReceived: "),
+            .starts_with("Return-Path: <a@client.test>\r\nX-Original-To: user2@example.test\r\nDelivered-To: user2@example.test\r\nReceived: "),
         "{mail:?}"
     );
 }

@@ -56,7 +56,7 @@ async fn a_message_reaches_its_mailbox() {
     assert_eq!(mail.len(), 1);
     assert_eq!(mail[0].1, "Subject: x\r\n\r\n.dot\r\n");
     let prefix = &mail[0].0;
-    assert!(prefix.starts_with("Return-Path: <a@client.test>\r\nReceived: from client.test ([192.0.2.7])\r\n\tby mx.example.test with ESMTP id "), "{prefix}");
+    assert!(prefix.starts_with("Return-Path: <a@client.test>\r\nX-Original-To: User1@example.test\r\nDelivered-To: user1@example.test\r\nReceived: from client.test ([192.0.2.7])\r\n\tby mx.example.test with ESMTP id "), "{prefix}");
     assert!(
         prefix.contains("\r\n\tfor <User1@example.test>;\r\n\t") && prefix.ends_with(" +0000\r\n"),
         "{prefix}"
@@ -104,7 +104,7 @@ async fn mail_is_taken_as_others_send_it() {
     let (prefix, text) = &rig.mail("user1@example.test", "INBOX").await[0];
     assert!(
         prefix.starts_with(
-            "Return-Path: <\"a..b\"@mail_out.client.test>\r\nReceived: from M?LLER-PC ("
+            "Return-Path: <\"a..b\"@mail_out.client.test>\r\nX-Original-To: user1@example.test\r\nDelivered-To: user1@example.test\r\nReceived: from M?LLER-PC ("
         ),
         "{prefix}"
     );

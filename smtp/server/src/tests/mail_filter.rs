@@ -199,7 +199,7 @@ async fn fields_stand_behind_ours_and_a_changed_message_has_the_key_of_what_came
     let [(prefix, body)] = mail.as_slice() else {
         panic!("{mail:?}");
     };
-    assert!(prefix.starts_with("Return-Path: <a@client.test>\r\nReceived: from client.test"));
+    assert!(prefix.starts_with("Return-Path: <a@client.test>\r\nX-Original-To: user1@example.test\r\nDelivered-To: user1@example.test\r\nReceived: from client.test"));
     assert!(prefix.ends_with("+0000\r\nX-Judged: yes\r\n"), "{prefix}");
     // The filter's message has no header, and gets its empty line like any other.
     assert_eq!(body, "\r\nchanged\r\n39");
@@ -302,6 +302,17 @@ async fn a_broken_judge_lets_mail_through() {
     }
     let messages = filter.heard().iter().filter(|h| *h == "message").count();
     assert_eq!(messages, 2);
+}
+
+#[tokio::test]
+async fn failed_filter_still_removes_a_forged_spam_verdict() {
+    let (rig, _) = rig().await;
+    let mut client = rig.connect(SmtpServiceKind::Mx);
+    client.hello().await;
+    let forged = "x-spam-flag: NO\nSubject: x\nX-Spam-Status: No\nC:\npanic";
+    client.message(TO, forged, "250").await;
+    let mail = rig.mail(TO, "INBOX").await;
+    assert_eq!(mail[0].1, "Subject: x\r\n\r\npanic\r\n");
 }
 
 #[tokio::test]

@@ -40,7 +40,7 @@ fn sender(pattern: &str) -> Conditions {
     }
 }
 
-fn subject() -> Conditions {
+pub(super) fn subject() -> Conditions {
     Conditions {
         header: Some(HeaderPattern::parse("Subject: offer").unwrap()),
         ..Conditions::default()
@@ -48,7 +48,7 @@ fn subject() -> Conditions {
 }
 
 /// Adds a rule of an account, or of the site.
-async fn add(rig: &Rig, account: Option<&str>, action: Action, conditions: Conditions) {
+pub(super) async fn add(rig: &Rig, account: Option<&str>, action: Action, conditions: Conditions) {
     let scope = match account {
         Some(name) => {
             let record = rig.twin.account_by_address(&address(name)).await.unwrap();

@@ -253,12 +253,12 @@ async fn accounts_that_all_forward_to_each_other_get_few_copies() {
 #[tokio::test]
 async fn script_sees_the_header_of_the_stored_copy() {
     let rig = Rig::open().await;
-    let rules = r#"if allof (exists ["Return-Path", "Received"], not exists "Delivered-To",
+    let rules = r#"if allof (exists ["Return-Path", "Received", "Delivered-To"],
         envelope "to" "sales@example.test") { fileinto "Archive"; }"#;
     script(&rig, USER1, rules).await;
     let (mut mx, to) = (client(&rig, Mx).await, ["sales@example.test"]);
     send(&mut mx, "a@client.test", &to, "Subject: x", &["250"]).await;
     let prefix = &rig.mail(USER1, "Archive").await[0].0;
     assert!(prefix.starts_with("Return-Path: ") && prefix.contains("\nReceived: "));
-    assert!(!prefix.contains("Delivered-To"), "{prefix}");
+    assert!(prefix.contains("Delivered-To"), "{prefix}");
 }

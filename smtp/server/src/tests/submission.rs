@@ -205,7 +205,10 @@ async fn a_report_of_success_comes_back() {
     let reports = rig.mail(USER, "INBOX").await;
     assert_eq!(reports.len(), 1);
     let (prefix, report) = &reports[0];
-    assert_eq!(prefix, "Return-Path: <>\r\n");
+    assert_eq!(
+        prefix,
+        "Return-Path: <>\r\nX-Original-To: user1@example.test\r\nDelivered-To: user1@example.test\r\n"
+    );
     for part in [
         "multipart/report; report-type=delivery-status",
         "Original-Envelope-Id: QQ1\r\n",

@@ -216,7 +216,7 @@ const REPLACED_FIELDS = [
   // Written anew at each save.
   /^(from|sender|reply-to|to|cc|bcc|subject|date|message-id|in-reply-to|references|mime-version|content-.*)$/i,
   // True only of the earlier version.
-  /^(received(-spf)?|return-path|delivered-to|authentication-results|dkim-signature|(arc|resent|autocrypt|x-spam).*|user-agent|x-mailer)$/i,
+  /^(received(-spf)?|return-path|delivered-to|x-original-to|authentication-results|dkim-signature|(arc|resent|autocrypt|x-spam).*|user-agent|x-mailer)$/i,
   // Notes of a client or a store to itself, which recipients must not see.
   /^(fcc|(x-)?status|x-(identity-key|account-key|draft-info|unsent|uid|keywords|sender)|x-(mozilla|apple|uniform|universally|evolution|kmail|k9mail|mutt|ms-exchange)-.*)$/i,
 ];
