@@ -19,7 +19,7 @@ use crate::{
 /// Returns the reason why the server could not start.
 pub fn run(config: Config, config_path: &Path, keep_root: bool) -> Result<(), String> {
     // A pipe cannot be read a second time.
-    if config_path.is_file() {
+    if config_path.is_file() || !config_path.exists() {
         allocator::fit_to_budget(config.memory.budget_bytes())?;
     }
     let log = logging::start(config.log.level, config.log.format)?;

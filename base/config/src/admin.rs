@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 
 use super::{
-    Config, ConfigError, ConfigProblems, DEFAULT_DATA_DIR,
+    Config, ConfigError, ConfigProblems, DEFAULT_DATA_DIR, Environment,
     declaration::settings,
     oauth::origin,
     reader::ConfigReader,
@@ -56,12 +56,17 @@ impl AdminSocketConfig {
     /// Fails if the file cannot be read, or if an error may affect the socket path: a guessed path
     /// could belong to another server.
     pub fn find(path: &Path) -> Result<AdminSocketConfig, ConfigError> {
-        let (path, text) = Config::read(path)?;
-        Ok(AdminSocketConfig::from_text(&text, &path)?)
+        let environment = Environment::of_process();
+        let (path, text) = Config::read(path, &environment)?;
+        Ok(AdminSocketConfig::from_text(&text, &path, &environment)?)
     }
 
-    pub(super) fn from_text(text: &str, path: &Path) -> Result<AdminSocketConfig, ConfigProblems> {
-        let problems = match Config::parse(text, path) {
+    pub(super) fn from_text(
+        text: &str,
+        path: &Path,
+        environment: &Environment,
+    ) -> Result<AdminSocketConfig, ConfigProblems> {
+        let problems = match Config::parse_with(text, path, environment) {
             Ok(config) => {
                 return Ok(AdminSocketConfig {
                     path: config.admin.socket,
@@ -70,7 +75,8 @@ impl AdminSocketConfig {
             }
             Err(problems) => problems,
         };
-        let reader = ConfigReader::new(text, path.parent().unwrap_or(Path::new("/")));
+        let reader = ConfigReader::new(text, path.parent().unwrap_or(Path::new("/")))
+            .with_environment(environment);
         let document = reader.parse_recoverable();
         let root = reader.root(&document);
         let data_dir = root.get("data_dir", value::path);

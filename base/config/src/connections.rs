@@ -34,9 +34,10 @@ settings! {
             => |default| default.min(per_address_max).min(pending_max);
         /// Time that a client has to log in.
         login_timeout: TimeSpan = "3m", span("10s", "1h");
+        // Docker kills a container 10 seconds after SIGTERM.
         /// Grace period for open sessions at shutdown. The server waits longer for the [final
         /// replies of remote hosts](../guides/outbound/queue.md#at-least-once).
-        drain_timeout: TimeSpan = "10s", span("0s", "1h");
+        drain_timeout: TimeSpan = "5s", span("0s", "1h");
         /// Networks exempt from the per-address and per-user limits, such as a webmail server. For
         /// failed logins, see `login.trusted`.
         exempt: Vec<NetworkSetting> = ["127.0.0.0/8", "::1/128"], networks, agree(Clients);

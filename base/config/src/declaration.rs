@@ -61,6 +61,8 @@ pub struct Setting {
     pub must_agree: Option<AgreementScope>,
     /// True for a list whose order matters when nodes are compared.
     pub ordered: bool,
+    /// Tests a value with the setting's parser.
+    pub(crate) accepts: Option<fn(&TomlValue<'_, '_>) -> bool>,
 }
 
 /// Time at which a changed setting applies.
@@ -242,6 +244,10 @@ macro_rules! settings {
                             concat!($($help),+),
                         );
                         setting.values = $crate::value::ValueParser::values(&$parser);
+                        fn accepts(value: &$crate::reader::TomlValue<'_, '_>) -> bool {
+                            $crate::value::ValueParser::parse(&$parser, value).is_ok()
+                        }
+                        setting.accepts = Some(accepts);
                         $(setting.default = Some(settings!(@toml $default));)?
                         $(settings!(@option setting, $option $($argument)?);)*
                         setting

@@ -29,10 +29,7 @@ settings! {
         /// Service account that reads users and groups: a DN, or for Active Directory also
         /// `user@domain`.
         bind_dn: String, single_line, required, shown("cn=mailrook,dc=example,dc=org");
-        /// File that contains only the service account's password; spaces are part of it. The file
-        /// is read for each new connection, so a new password needs no restart; while the file is
-        /// unreadable, the previous password is used, and `status` reports an error if a
-        /// connection still finds it so after a minute.
+        /// File that contains only the service account's password; spaces are part of it.
         bind_password_file: PathBuf, path, required, shown("/etc/mailrook/ldap-password");
         /// Subtree with the users.
         base_dn: String, dn, required, agree(Clients), shown("dc=example,dc=org");

@@ -5,12 +5,13 @@
 //!   generates the example and the reference from the declarations.
 //! - `reader` walks the document and reports each unknown key with its line and the closest valid
 //!   name; `syntax_errors` and `key_locations` build the messages.
+//! - `environment` merges `MAILROOK__…` variables into the document.
 //! - `value` parses sizes, durations and addresses.
 //! - `checks` detects conflicts between settings.
 //!
 //! *Architecture Invariant:* this crate depends on no server. It starts nothing, and reads only the
-//! configuration file and the system's name and memory limit. Its values are fully validated, so
-//! callers do not check them again.
+//! configuration file, the environment, and the system's name and memory limit. Its values are
+//! fully validated, so callers do not check them again.
 
 mod acme;
 mod admin;
@@ -19,6 +20,7 @@ mod checks;
 mod connections;
 mod declaration;
 mod dns;
+mod environment;
 mod filter;
 mod former_keys;
 mod hidden_extensions;
@@ -37,9 +39,11 @@ mod reports;
 mod rewrite;
 mod sieve;
 mod smtp;
+mod smtp_client;
 mod store;
 mod submission;
 mod syntax_errors;
+mod system_name;
 mod value;
 mod web;
 
@@ -60,6 +64,7 @@ pub use connections::{ConnectionsConfig, LoginConfig, NetworkSetting};
 pub use declaration::{AgreementScope, Setting, SettingTable, TableKind, TakesEffect};
 use declaration::{Declared, settings};
 pub use dns::{DnsConfig, DnsServerAddress, DnssecMode};
+pub use environment::Environment;
 pub use filter::{
     DmarcEnforcementConfig, DnsListConfig, DnsListSubjectConfig, EarlyTalkerConfig,
     GreylistScopeConfig, SpamFilterConfig, SpamScoreConfig,
@@ -89,8 +94,10 @@ pub use reports::ReportsConfig;
 pub use rewrite::{RewriteConfig, RewriteScope};
 pub use sieve::{SieveConfig, parse_time_zone};
 pub use smtp::{BareNewlineConfig, SmtpConfig};
+pub use smtp_client::{ClientPattern, ClientPreset, SigningDomain, SmtpClientConfig};
 pub use store::{ClusterConfig, StoreConfig};
 pub use submission::{AuthorPolicyConfig, SubmissionConfig};
+pub use system_name::system_name;
 pub use value::{AutoSize, ByteSize, ListenAddress, TimeSpan};
 pub use web::{MtaStsConfig, WebConfig};
 
@@ -145,6 +152,9 @@ pub struct Config {
     /// Address rewriting rules.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rewrite: Vec<RewriteConfig>,
+    /// Rights of SMTP clients, as written. See [`Config::smtp_clients`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub smtp_client: Vec<SmtpClientConfig>,
     /// Networks that may relay without authentication.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub relay: Vec<RelayConfig>,
@@ -194,7 +204,7 @@ settings! {
     struct TopLevelKeys for Plain("") {
         /// Fully qualified domain name of this server, used in greetings and as the HELO name.
         hostname: Option<Domain>, value::parsed_string(value::hostname),
-            default_is("the system's hostname, if fully qualified"), shown("mail.example.org");
+            default_is("the system's full hostname, also from `/etc/hosts`"), shown("mail.example.org");
         /// The [data directory](../guides/operations/disks.md).
         data_dir: PathBuf = (DEFAULT_DATA_DIR), value::path;
         /// User to switch to after binding the ports, when started as root. Without it, the server
@@ -226,20 +236,28 @@ pub enum ConfigError {
 }
 
 impl Config {
-    /// Reads and validates a configuration file.
+    /// Reads and validates a configuration file, with the overrides of the environment.
     pub fn load(path: &Path) -> Result<Config, ConfigError> {
-        let (path, text) = Config::read(path)?;
-        Ok(Config::parse(&text, &path)?)
+        let environment = Environment::of_process();
+        let (path, text) = Config::read(path, &environment)?;
+        Ok(Config::parse_with(&text, &path, &environment)?)
     }
 
-    fn read(path: &Path) -> Result<(PathBuf, String), ConfigError> {
+    fn read(path: &Path, environment: &Environment) -> Result<(PathBuf, String), ConfigError> {
         let at_fault = |error| ConfigError::Read {
             path: path.to_owned(),
             error,
         };
         let path = std::path::absolute(path).map_err(at_fault)?;
         let mut bytes = Vec::new();
-        let file = fs::File::open(&path).map_err(at_fault)?;
+        let file = match fs::File::open(&path) {
+            Err(error)
+                if error.kind() == io::ErrorKind::NotFound && environment.replaces(&path) =>
+            {
+                return Ok((path, String::new()));
+            }
+            opened => opened.map_err(at_fault)?,
+        };
         io::Read::read_to_end(&mut io::Read::take(file, FILE_BYTES_MAX + 1), &mut bytes)
             .map_err(at_fault)?;
         if bytes.len() as u64 > FILE_BYTES_MAX {
@@ -255,8 +273,17 @@ impl Config {
     /// Parses and validates `text`. `path` appears in error messages, and relative paths are
     /// resolved against its directory.
     pub fn parse(text: &str, path: &Path) -> Result<Config, ConfigProblems> {
+        Config::parse_with(text, path, &Environment::default())
+    }
+
+    /// Like [`Config::parse`], with the overrides of `environment`.
+    pub fn parse_with(
+        text: &str,
+        path: &Path,
+        environment: &Environment,
+    ) -> Result<Config, ConfigProblems> {
         let folder = path.parent().unwrap_or(Path::new("/"));
-        let reader = ConfigReader::new(text, folder);
+        let reader = ConfigReader::new(text, folder).with_environment(environment);
         let config = reader
             .document()
             .and_then(|document| read(&reader.root(&document)));
@@ -272,7 +299,11 @@ impl Config {
 
     /// Returns warnings about settings that are valid but probably unintended.
     pub fn warnings(&self) -> Vec<String> {
-        checks::warnings(self)
+        let mut warnings = checks::warnings(self);
+        for (name, _) in std::env::vars_os() {
+            warnings.extend(environment::underscore_warning(&name.to_string_lossy()));
+        }
+        warnings
     }
 
     /// Copies the reloadable settings from `new`, except the certificates, which apply only if the
@@ -306,6 +337,7 @@ impl Config {
         self.log.reload(&new.log);
         self.admin.reload(&new.admin);
         self.rewrite.clone_from(&new.rewrite);
+        self.smtp_client.clone_from(&new.smtp_client);
         self.relay.clone_from(&new.relay);
     }
 
@@ -343,6 +375,7 @@ fn declared_tables() -> Vec<SettingTable> {
         SmtpConfig::table(),
         SubmissionConfig::table(),
         rewrite::RewriteKeys::table(),
+        SmtpClientConfig::table(),
         RelayConfig::table(),
         LocalMailConfig::table(),
         SpamFilterConfig::table(),
@@ -416,6 +449,7 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
         reports: ReportsConfig::read(&root.table("reports")),
         hook: hooks::read(root),
         rewrite: rewrite::read(root),
+        smtp_client: smtp_client::read(root),
         relay: relay::read(root),
         local: LocalMailConfig::read(&root.table("local"), &data_dir),
         imap: imap_config,
@@ -454,16 +488,10 @@ fn system_hostname(root: &TableReader<'_, '_>) -> Option<Domain> {
     if root.line_of("hostname").is_some() {
         return None;
     }
-    let uname = rustix::system::uname();
-    let own = uname
-        .nodename()
-        .to_str()
-        .ok()
-        .filter(|name| name.contains('.'));
-    let own = own.and_then(|name| value::hostname(name).ok());
+    let own = system_name();
     if own.is_none() {
         let text = "hostname is missing, and the system's hostname is not fully qualified; set this server's \
-         DNS name, such as hostname = \"mail.example.org\"";
+         DNS name, such as hostname = \"mail.example.org\" or MAILROOK__HOSTNAME=mail.example.org";
         root.reader.report(None, text);
     }
     own

@@ -5,7 +5,11 @@ use std::{cell::RefCell, fmt, path::Path, string::FromUtf8Error};
 
 use toml::de::{DeTable, DeValue};
 
-use super::{former_keys::former_name, key_locations, syntax_errors};
+use super::{
+    environment::{Environment, Variable},
+    former_keys::former_name,
+    key_locations, syntax_errors,
+};
 
 /// Maximum number of errors shown: about one screenful. An unrelated file would produce thousands.
 const PROBLEMS_MAX: usize = 30;
@@ -16,8 +20,10 @@ const CLUSTER_WIDE: [&str; 4] = ["auto_rebalance", "heal_after", "preferred_zone
 /// Error in a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigProblem {
-    /// Line number, starting at 1; `None` for a missing setting.
+    /// Line number, starting at 1; `None` for a missing setting or a variable.
     pub line: Option<usize>,
+    /// Environment variable that caused the error.
+    pub variable: Option<String>,
     /// Description and suggested fix.
     pub message: String,
 }
@@ -44,6 +50,7 @@ impl ConfigProblems {
             file: path.display().to_string(),
             problems: vec![ConfigProblem {
                 line: Some(1 + valid.iter().filter(|byte| **byte == b'\n').count()),
+                variable: None,
                 message: message.to_owned(),
             }],
         }
@@ -54,9 +61,10 @@ impl fmt::Display for ConfigProblems {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (n, problem) in self.problems.iter().take(PROBLEMS_MAX).enumerate() {
             let newline = if n == 0 { "" } else { "\n" };
+            let origin = problem.variable.as_ref().unwrap_or(&self.file);
             match problem.line {
-                Some(line) => write!(f, "{newline}{}:{line}: {}", self.file, problem.message)?,
-                None => write!(f, "{newline}{}: {}", self.file, problem.message)?,
+                Some(line) => write!(f, "{newline}{origin}:{line}: {}", problem.message)?,
+                None => write!(f, "{newline}{origin}: {}", problem.message)?,
             }
         }
         match self.problems.len().checked_sub(PROBLEMS_MAX + 1) {
@@ -71,6 +79,8 @@ impl std::error::Error for ConfigProblems {}
 /// Reads a TOML document and collects its errors.
 pub struct ConfigReader<'t> {
     text: &'t str,
+    /// Overrides of the text. Each counts as one more byte and one more line behind it.
+    variables: &'t [Variable],
     /// Byte offsets of the line ends.
     line_ends: Vec<usize>,
     /// Base directory for relative paths.
@@ -96,6 +106,7 @@ impl<'t> ConfigReader<'t> {
     pub fn new(text: &'t str, folder: &'t Path) -> ConfigReader<'t> {
         ConfigReader {
             text,
+            variables: &[],
             line_ends: text.match_indices('\n').map(|(at, _)| at).collect(),
             folder,
             problems: RefCell::default(),
@@ -104,10 +115,16 @@ impl<'t> ConfigReader<'t> {
         }
     }
 
+    /// Lets the environment override the text.
+    pub fn with_environment(mut self, environment: &'t Environment) -> ConfigReader<'t> {
+        self.variables = &environment.variables;
+        self
+    }
+
     /// Parses the document and reports any syntax error.
     pub fn document(&self) -> Option<DeTable<'t>> {
         match DeTable::parse(self.text) {
-            Ok(table) => Some(table.into_inner()),
+            Ok(table) => Some(self.overridden(table.into_inner())),
             Err(error) => {
                 let line = error.span().map(|span| self.line(span.start));
                 let text =
@@ -120,19 +137,30 @@ impl<'t> ConfigReader<'t> {
 
     /// Parses as much as possible of a document with syntax errors.
     pub fn parse_recoverable(&self) -> DeTable<'t> {
-        DeTable::parse_recoverable(self.text).0.into_inner()
+        self.overridden(DeTable::parse_recoverable(self.text).0.into_inner())
     }
 
-    /// True if a line sets this key or a likely misspelling of it.
+    fn overridden(&self, mut document: DeTable<'t>) -> DeTable<'t> {
+        for (at, variable) in (self.text.len() + 1..).zip(self.variables) {
+            if let Err(message) = variable.apply(&mut document, at) {
+                self.report(Some(self.line(at)), message);
+            }
+        }
+        document
+    }
+
+    /// True if a line or a variable sets this key or a likely misspelling of it.
     pub fn sets_key(&self, name: &str) -> bool {
         let means = |key: &str| {
             key == name
                 || (!key_locations::is_known(key)
                     && nearest_name(key, [name].into_iter()).is_some())
         };
+        let overrides = self.variables.iter().filter_map(|it| it.path.last());
         self.text
             .lines()
             .filter_map(syntax_errors::key_of_line)
+            .chain(overrides.map(String::as_str))
             .any(means)
     }
 
@@ -155,8 +183,18 @@ impl<'t> ConfigReader<'t> {
                 describe_unknown_key(&known, &path, &name),
             );
         }
-        let mut problems = self.problems.into_inner();
+        let first_variable = self.line(self.text.len() + 1);
+        let mut problems = self.problems.take();
         problems.sort_by_key(|problem| problem.line.unwrap_or(usize::MAX));
+        for problem in &mut problems {
+            let index = problem
+                .line
+                .and_then(|line| line.checked_sub(first_variable));
+            if let Some(variable) = index.and_then(|index| self.variables.get(index)) {
+                problem.line = None;
+                problem.variable = Some(variable.name.clone());
+            }
+        }
         problems
     }
 
@@ -164,12 +202,13 @@ impl<'t> ConfigReader<'t> {
     pub fn report(&self, line: Option<usize>, message: impl Into<String>) {
         self.problems.borrow_mut().push(ConfigProblem {
             line,
+            variable: None,
             message: message.into(),
         });
     }
 
     fn line(&self, at: usize) -> usize {
-        1 + self.line_ends.partition_point(|end| *end < at)
+        1 + self.line_ends.partition_point(|end| *end < at) + at.saturating_sub(self.text.len())
     }
 }
 
@@ -334,7 +373,8 @@ impl TomlValue<'_, '_> {
     }
 }
 
-fn join_key(path: &str, name: &str) -> String {
+/// Appends a key to the dotted name of its table.
+pub fn join_key(path: &str, name: &str) -> String {
     if path.is_empty() {
         name.to_owned()
     } else {

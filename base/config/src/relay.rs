@@ -119,7 +119,7 @@ fn site_network(text: &str) -> Result<NetworkSetting, String> {
 }
 
 /// Refuses networks too large to belong to one site, which would create an open relay.
-fn reject_wide_network(network: IpNetwork) -> Result<IpNetwork, String> {
+pub(super) fn reject_wide_network(network: IpNetwork) -> Result<IpNetwork, String> {
     match has_strangers(&network) {
         false => Ok(network),
         true => Err(format!(
@@ -162,7 +162,9 @@ fn spool_for(data_dir: &Path, default: PathBuf) -> PathBuf {
 pub fn spool_path(config: &Path) -> PathBuf {
     let text = std::fs::read_to_string(config).unwrap_or_default();
     let config = std::path::absolute(config).unwrap_or_else(|_| config.to_owned());
-    let reader = ConfigReader::new(&text, config.parent().unwrap_or(Path::new("/")));
+    let environment = crate::Environment::of_process();
+    let reader = ConfigReader::new(&text, config.parent().unwrap_or(Path::new("/")))
+        .with_environment(&environment);
     let document = reader.parse_recoverable();
     let root = reader.root(&document);
     let data_dir = root.get("data_dir", value::path);

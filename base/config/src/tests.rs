@@ -48,6 +48,8 @@ fn the_example_shows_the_defaults() {
     assert_eq!(shown.hook.len(), 1);
     default.rewrite = shown.rewrite.clone();
     assert_eq!(shown.rewrite.len(), 1);
+    default.smtp_client = shown.smtp_client.clone();
+    assert_eq!(shown.smtp_client.len(), 1);
     default.relay = shown.relay.clone();
     assert_eq!(shown.relay.len(), 1);
     assert_eq!(shown, default);
@@ -726,7 +728,8 @@ fn a_file_that_is_too_large_is_refused_and_not_cut() {
 /// Checks that admin commands find the server whatever else is wrong, and never another server.
 #[test]
 fn a_mistake_elsewhere_hides_no_socket() {
-    let find = |text: &str| AdminSocketConfig::from_text(text, Path::new(FILE));
+    let find =
+        |text: &str| AdminSocketConfig::from_text(text, Path::new(FILE), &Environment::default());
     let found = find(LEAST).unwrap();
     assert_eq!(
         (found.path, found.problems),
@@ -880,4 +883,12 @@ fn console_mistakes_are_named() {
         let found = problems(&format!("hostname = \"m.test\"\n[admin]\n{key}\n"));
         assert!(found.contains(said), "{found}");
     }
+}
+
+/// Docker and Podman kill a container 10 seconds after SIGTERM, and the store closes last.
+#[test]
+fn default_drain_leaves_half_of_a_containers_grace_period() {
+    let config = parse(LEAST).unwrap();
+    let drain = config.cluster.stop_pause.0 + config.connections.drain_timeout.0;
+    assert!(drain <= Duration::from_secs(5));
 }

@@ -24,6 +24,7 @@ pub fn check(file: &Path, config: &Config, context: &Context) -> Result<(), CliE
     check_files(config).map_err(CliError::Refused)?;
     warn_of_unused_routes(file, config, context);
     if let Some(user) = served_as(config)? {
+        let has_file = file.exists();
         user.assume().map_err(CliError::Refused)?;
         let fails = |why: String| {
             let name = user.name();
@@ -32,7 +33,9 @@ pub fn check(file: &Path, config: &Config, context: &Context) -> Result<(), CliE
             ))
         };
         // A reload reads the configuration again.
-        can_read(file).map_err(fails)?;
+        if has_file {
+            can_read(file).map_err(fails)?;
+        }
         check_files(config).map_err(|why| fails(format!("{why}; {HELP}")))?;
         privileges::check_data_dir(&config.data_dir).map_err(CliError::Refused)?;
     } else if privileges::is_root() {

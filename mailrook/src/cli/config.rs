@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use mailrook_config::{Config, EXAMPLE, FORMER_KEYS};
+use mailrook_config::{Config, EXAMPLE, Environment, FORMER_KEYS};
 use serde_json::{Value, json};
 
 use super::{CliError, Context, check::check};
@@ -31,14 +31,23 @@ pub enum Command {
 
 /// Runs the command.
 pub fn run(command: &Command, context: &Context) -> Result<(), CliError> {
+    let origins = Environment::of_process().origins();
+    let notes = origins
+        .iter()
+        .map(|(setting, variable)| format!("{setting} is set by {variable}"));
     match command {
         Command::Check { file } => {
             let file = file.as_deref().unwrap_or(context.config_path());
             let config = Config::load(file)?;
+            let verdict = match file.exists() {
+                true => format!("{} is valid.", file.display()),
+                false => format!("The settings are valid without {}.", file.display()),
+            };
             check(file, &config, context)?;
-            context.output.print(&json!({"done": true}), || {
-                format!("{} is valid.", file.display())
-            });
+            let text = notes.chain([verdict]).collect::<Vec<_>>().join("\n");
+            context
+                .output
+                .print(&with_origins(json!({"done": true}), &origins), || text);
             Ok(())
         }
         Command::Example => {
@@ -49,10 +58,23 @@ pub fn run(command: &Command, context: &Context) -> Result<(), CliError> {
             let config = context.config()?;
             let text =
                 toml::to_string(&config).map_err(|error| CliError::Refused(error.to_string()))?;
-            context.output.print(&with_former_keys(&config), || text);
+            let lines: Vec<String> = notes
+                .map(|note| format!("# {note}"))
+                .chain([text])
+                .collect();
+            let shown = with_origins(with_former_keys(&config), &origins);
+            context.output.print(&shown, || lines.join("\n"));
             Ok(())
         }
     }
+}
+
+/// Adds the variable of each setting that comes from the environment.
+fn with_origins(mut shown: Value, origins: &[(String, String)]) -> Value {
+    for (setting, variable) in origins {
+        shown["environment"][setting] = json!(variable);
+    }
+    shown
 }
 
 /// Returns the configuration as JSON, with each renamed key under both names.

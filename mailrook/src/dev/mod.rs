@@ -135,6 +135,7 @@ impl DevDirectory {
 
 /// Runs the server until it is stopped.
 pub fn run(arguments: &DevArgs, output: &Output) -> Result<(), CliError> {
+    refuse_real_data()?;
     let plant = planted().map_err(CliError::Usage)?;
     let levels = levels().map_err(CliError::Usage)?;
     let place = DevDirectory::make(arguments.data.as_deref())?;
@@ -383,6 +384,25 @@ pub fn levels() -> Result<FeatureLevels, String> {
         .parse()
         .map_err(|_| at_fault("not a number".to_owned()))?;
     feature_levels_up_to(number).map_err(|error| at_fault(error.to_string()))
+}
+
+/// Keeps a throwaway server away from the data of a real one whose environment it inherits.
+fn refuse_real_data() -> Result<(), CliError> {
+    for (setting, variable) in mailrook_config::Environment::of_process().origins() {
+        let shared = [
+            "data_dir",
+            "cluster",
+            "backup",
+            "local.spool",
+            "admin.socket",
+        ];
+        if shared.iter().any(|name| setting.starts_with(name)) {
+            return Err(CliError::Usage(format!(
+                "{variable} could point the throwaway server at real data; unset it"
+            )));
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
