@@ -6,7 +6,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use mailrook_config::{self, Config, ConfigError, DEFAULT_DATA_DIR, DEFAULT_PATH, DEFAULT_SPOOL};
+use mailrook_config::{
+    self, Config, ConfigError, ConfigProblems, DEFAULT_DATA_DIR, DEFAULT_PATH, DEFAULT_SPOOL,
+    Environment,
+};
 use mailrook_types::Domain;
 
 use super::answers::ServiceAddress;
@@ -145,6 +148,11 @@ pub fn with_setting(text: &str, header: &str, setting: &str) -> String {
     format!("{text}{end}\n{header}\n{setting}")
 }
 
+/// Parses a configuration as the server will, with the overrides of the environment.
+pub fn parse(text: &str, path: &Path) -> Result<Config, ConfigProblems> {
+    Config::parse_with(text, path, &Environment::of_process())
+}
+
 /// State of the configuration file before setup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ExistingConfiguration {
@@ -165,6 +173,8 @@ impl ExistingConfiguration {
                 ExistingConfiguration::Nothing
             }
             Err(ConfigError::Read { error, .. }) => ExistingConfiguration::Wrong(error.to_string()),
+            // The environment has only a part of the settings.
+            Err(ConfigError::Invalid(_)) if !path.exists() => ExistingConfiguration::Nothing,
             Err(ConfigError::Invalid(problems)) => {
                 let first = problems.to_string();
                 ExistingConfiguration::Wrong(first.lines().next().unwrap_or_default().to_owned())

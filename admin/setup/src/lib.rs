@@ -322,7 +322,7 @@ impl Setup<'_> {
             let runs = self
                 .runtime
                 .block_on(temporary_server::runs(&wanted.config.admin.socket));
-            let machine = MachineFacts::look(wanted.config, &self.path, runs);
+            let machine = MachineFacts::look(wanted, runs);
             let refusal = match plan::decide(wanted, &machine) {
                 Ok(steps) => return Ok((steps, machine)),
                 Err(refusal) => refusal,
@@ -383,7 +383,7 @@ impl Setup<'_> {
             let text = std::fs::read_to_string(&self.path).map_err(unread)?;
             planned.text = configuration::with_cluster(&text, &self.node_address()?);
             planned.file = FileChange::Amended;
-            planned.config = Config::parse(&planned.text, &self.path).map_err(|error| {
+            planned.config = configuration::parse(&planned.text, &self.path).map_err(|error| {
                 CliError::Refused(format!(
                     "cannot add the cluster settings to {path} ({error}); add `listen` to its \
                      [cluster] section by hand, then run setup again"
@@ -450,7 +450,7 @@ impl Setup<'_> {
             planned.file = FileChange::Amended;
         }
         planned.text = console::enabled_in(&planned.text, address);
-        planned.config = Config::parse(&planned.text, &self.path).map_err(|error| {
+        planned.config = configuration::parse(&planned.text, &self.path).map_err(|error| {
             CliError::Refused(format!(
                 "cannot add the console to {path} ({error}); choose another address with \
                  --console, or set `listen_tls` in [admin] by hand"
@@ -483,8 +483,8 @@ impl Setup<'_> {
             cluster_listen: cluster_listen.as_deref(),
         };
         let text = settings.text();
-        let config =
-            Config::parse(&text, &self.path).map_err(|error| CliError::Usage(error.to_string()))?;
+        let config = configuration::parse(&text, &self.path)
+            .map_err(|error| CliError::Usage(error.to_string()))?;
         Ok(PlannedConfiguration {
             config,
             text,

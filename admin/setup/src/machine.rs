@@ -2,7 +2,6 @@
 
 use std::{
     env, fs,
-    io::{BufRead, BufReader},
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket},
     path::{Path, PathBuf},
     process::{Command, Stdio},
@@ -17,7 +16,10 @@ use mailrook_privileges::{self as privileges, UnixIdentity};
 use mailrook_types::Domain;
 use rustix::fs::{Access, access, statvfs};
 
-use super::ports::{self, ClosedPort};
+use super::{
+    plan::SetupGoal,
+    ports::{self, ClosedPort},
+};
 
 /// Disk space required beyond the configured reserve, for an empty store and some mail.
 const ROOM_BYTES: u64 = 64 << 20;
@@ -88,15 +90,17 @@ pub enum ServerStarter {
 
 impl MachineFacts {
     /// Examines the machine for a server with this configuration.
-    pub fn look(config: &Config, path: &Path, runs: bool) -> MachineFacts {
+    pub fn look(wanted: &SetupGoal<'_>, runs: bool) -> MachineFacts {
+        let (config, path) = (wanted.config, wanted.path);
         let starter = match runs_server(config, path) {
             true => ServerStarter::Systemd,
             false => ServerStarter::Nobody,
         };
         MachineFacts {
             is_root: privileges::is_root(),
-            closed_folder: [path, config.data_dir.join("store").as_path()]
-                .into_iter()
+            closed_folder: wanted
+                .written_paths()
+                .iter()
                 .filter_map(|path| nearest(path.parent()?))
                 .find(|folder| access(*folder, Access::WRITE_OK | Access::EXEC_OK).is_err())
                 .map(Path::to_owned),
@@ -183,25 +187,7 @@ fn service() -> SystemdService {
 
 /// Fully qualified name of this machine, if any: its host name, or an alias in `/etc/hosts`.
 pub fn own_name() -> Option<Domain> {
-    let uname = rustix::system::uname();
-    let own = uname.nodename().to_str().ok()?;
-    let is_whole = |name: &str| super::answers::host_name(&name.to_lowercase()).ok();
-    is_whole(own).or_else(|| {
-        let hosts = BufReader::new(fs::File::open("/etc/hosts").ok()?);
-        let lines = hosts.lines().map_while(Result::ok);
-        lines
-            .filter_map(|line| name_beside(own, &line))
-            .find_map(|name| is_whole(&name))
-    })
-}
-
-/// Returns the first host name on a line of `/etc/hosts`, if the line also lists the name `own`.
-fn name_beside(own: &str, line: &str) -> Option<String> {
-    let line = line.split('#').next()?;
-    let names: Vec<&str> = line.split_whitespace().skip(1).collect();
-    names
-        .contains(&own)
-        .then(|| names.first().map(|name| (*name).to_owned()))?
+    super::answers::host_name(mailrook_config::system_name()?.as_str()).ok()
 }
 
 /// User who ran `sudo`.
@@ -261,14 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts_has_the_whole_name() {
-        let beside = |line| name_beside("mail", line);
-        assert_eq!(
-            beside("127.0.1.1\tmail.example.org mail # me").as_deref(),
-            Some("mail.example.org")
-        );
-        assert_eq!(beside("127.0.0.1 localhost"), None);
-        assert_eq!(beside("# 127.0.1.1 mail"), None);
+    fn loopback_is_reached_from_loopback() {
         assert_eq!(
             address_towards("127.0.0.1:7424"),
             Some(Ipv4Addr::LOCALHOST.into())

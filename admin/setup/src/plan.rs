@@ -32,6 +32,20 @@ pub struct SetupGoal<'a> {
     pub membership: Membership,
 }
 
+impl SetupGoal<'_> {
+    /// Returns the paths whose parent directories must be writable.
+    pub fn written_paths(&self) -> Vec<PathBuf> {
+        let has_certificate = matches!(
+            self.certificate,
+            CertificateSource::Own | CertificateSource::Configured
+        );
+        match self.file == FileChange::Kept && has_certificate {
+            true => vec![self.config.store_dir()],
+            false => vec![self.path.to_owned(), self.config.store_dir()],
+        }
+    }
+}
+
 /// Change to the configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileChange {
@@ -441,6 +455,18 @@ mod tests {
             port,
             cause: ClosedPortCause::Taken(Some(by)),
         }
+    }
+
+    #[test]
+    fn complete_configuration_may_be_read_only() {
+        let config = config("");
+        let mut goal = wanted(&config);
+        goal.file = FileChange::Kept;
+        assert_eq!(goal.written_paths()[0], Path::new(PATH));
+        goal.certificate = CertificateSource::Configured;
+        assert_eq!(goal.written_paths(), [config.store_dir()]);
+        goal.file = FileChange::Amended;
+        assert_eq!(goal.written_paths()[0], Path::new(PATH));
     }
 
     #[test]

@@ -9,13 +9,12 @@ use std::{
 };
 
 use mailrook_admin_cli::CliError;
-use mailrook_config::Config;
 use mailrook_privileges::{self as privileges, UnixIdentity, make_data_dir, make_open_folder};
 use mailrook_transport::JoinToken;
 
 use super::{
     certificate::{self, CertificateSource},
-    configuration::without_store_creation,
+    configuration::{self, without_store_creation},
     files::free_name,
     machine::{self, ServerStarter, USER},
     plan::{FileChange, SetupGoal, SetupStep},
@@ -98,7 +97,7 @@ pub fn forbid_new_store(path: &Path) -> io::Result<()> {
     let Some(text) = without_store_creation(&fs::read_to_string(path)?) else {
         return Ok(());
     };
-    Config::parse(&text, path).map_err(|error| io::Error::other(error.to_string()))?;
+    configuration::parse(&text, path).map_err(|error| io::Error::other(error.to_string()))?;
     write(&fs::canonicalize(path)?, &text, FileChange::Amended)
 }
 

@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File},
-    io::{self, Write as _},
+    io::{self, Read as _, Seek as _, Write as _},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
@@ -12,7 +12,7 @@ use std::{
 use mailrook_admin_api::{AdminClient, AdminClientError, AdminRequest};
 use mailrook_admin_cli::CliError;
 use rustix::{
-    fs::{FlockOperation, flock},
+    fs::{FlockOperation, MemfdFlags, flock, memfd_create},
     io::Errno,
 };
 
@@ -46,12 +46,23 @@ pub async fn runs(socket: &Path) -> bool {
 /// afterwards, and the next setup waits for the lock.
 pub struct TemporaryServer {
     child: Child,
-    log: PathBuf,
+    log: File,
+    log_path: PathBuf,
 }
 
 /// Path of a temporary server's log.
 fn log_of(config: &Path) -> PathBuf {
     config.with_extension("setup.log")
+}
+
+/// Opens the log, in memory if the configuration's directory is read-only.
+fn open_log(path: &Path) -> io::Result<File> {
+    let mut options = File::options();
+    options.read(true).write(true).create(true).truncate(false);
+    match options.mode(0o600).open(path) {
+        Ok(log) => Ok(log),
+        Err(_) => Ok(memfd_create("setup.log", MemfdFlags::CLOEXEC)?.into()),
+    }
 }
 
 /// Waits until an earlier setup run for this configuration, and its temporary server, have exited.
@@ -82,24 +93,31 @@ fn lock(log: &File) -> Result<(), CliError> {
 impl TemporaryServer {
     /// Starts the server. It exits when this process does, even if this process is killed.
     pub fn start(program: &Path, config: &Path) -> Result<TemporaryServer, CliError> {
-        let path = log_of(config);
-        let mut options = File::options();
-        options.write(true).create(true).truncate(false).mode(0o600);
-        let log = options.open(&path).map_err(not_started)?;
+        let log_path = log_of(config);
+        let log = open_log(&log_path).map_err(not_started)?;
         lock(&log)?;
         log.set_len(0).map_err(not_started)?;
         let mut command = Command::new(program);
         command.arg("--config").arg(config);
         command.args(["serve", "--end-with-stdin"]);
         command.stdin(Stdio::piped()).stdout(Stdio::null());
-        let child = command.stderr(log).spawn().map_err(not_started)?;
-        Ok(TemporaryServer { child, log: path })
+        command.stderr(log.try_clone().map_err(not_started)?);
+        let child = command.spawn().map_err(not_started)?;
+        Ok(TemporaryServer {
+            child,
+            log,
+            log_path,
+        })
     }
 
     /// Returns the reason why the server exited, if it has.
     fn failure(&mut self) -> Option<String> {
         let status = self.child.try_wait().ok()??;
-        let log = fs::read(&self.log).unwrap_or_default();
+        let mut log = Vec::new();
+        let _ = self
+            .log
+            .rewind()
+            .and_then(|()| self.log.read_to_end(&mut log));
         let log = String::from_utf8_lossy(&log);
         let last = log.lines().rfind(|line| !line.trim().is_empty());
         let last = last.map(|line| line.trim_start_matches("mailrook: ").to_owned());
@@ -126,7 +144,7 @@ impl Drop for TemporaryServer {
         let _ = self.child.kill();
         let _ = self.child.wait();
         // Any errors in the log have already been shown.
-        let _ = fs::remove_file(&self.log);
+        let _ = fs::remove_file(&self.log_path);
     }
 }
 
@@ -219,5 +237,17 @@ pub async fn wait_until_ready(
             )));
         }
         tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn log_needs_no_writable_directory() {
+        let mut log = open_log(Path::new("/nowhere/mailrook.setup.log")).unwrap();
+        assert!(lock(&log).is_ok());
+        log.write_all(b"ready").unwrap();
     }
 }
