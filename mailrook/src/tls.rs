@@ -1,7 +1,5 @@
 //! Certificates of the server: loaded from files, or self-signed until ACME has provided one.
 
-use std::fs;
-
 use mailrook_acme::ExternalAccount;
 use mailrook_config::{AcmeConfig, Config};
 use mailrook_net::{
@@ -29,10 +27,11 @@ pub fn external_account(acme: &AcmeConfig) -> Result<Option<ExternalAccount>, St
         return Ok(None);
     };
     let file = path.display();
-    let key = fs::read_to_string(path).map_err(|error| format!("cannot read {file}: {error}"))?;
+    let key =
+        mailrook_net::load_secret(path).map_err(|error| format!("cannot read {file}: {error}"))?;
     let account = ExternalAccount::new(key_id, &key);
     account
-        .map(Some)
+        .map(|account| Some(account.with_key_file(path.clone())))
         .ok_or_else(|| format!("{file}: expected the CA's HMAC key in Base64, and nothing else"))
 }
 

@@ -4,9 +4,8 @@
 
 use std::{
     collections::HashMap,
-    io::Read,
     net::IpAddr,
-    path::Path,
+    path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
@@ -28,9 +27,6 @@ use crate::{
     verifier::unix_now,
 };
 
-/// Maximum length of the client secret.
-const SECRET_BYTES_MAX: usize = 4_096;
-
 /// Time after a successful request during which probes are skipped. Issuers log each probe as an
 /// invalid token.
 const PROBE_SKIPPED_FOR: Duration = Duration::from_secs(300);
@@ -39,8 +35,8 @@ const PROBE_SKIPPED_FOR: Duration = Duration::from_secs(300);
 pub(crate) struct IntrospectionClient {
     url: HttpUrl,
     fetcher: HttpFetcher,
-    /// Value of the `Authorization` header, `Basic …`.
-    authorization: Zeroizing<String>,
+    client_id: String,
+    secret: ClientSecret,
     request_slots: RequestSlots,
     cache: TokenCache,
     timeout: Duration,
@@ -55,15 +51,17 @@ impl IntrospectionClient {
         config: &IntrospectionConfig,
     ) -> Result<IntrospectionClient, TokenVerifierSetupError> {
         let (url, secret_file) = (&config.introspection_url, &config.client_secret_file);
-        let secret =
-            read_secret(secret_file).map_err(|error| TokenVerifierSetupError::SecretFile {
+        let secret = ClientSecret::open(secret_file).map_err(|error| {
+            TokenVerifierSetupError::SecretFile {
                 path: secret_file.clone(),
                 error,
-            })?;
+            }
+        })?;
         Ok(IntrospectionClient {
             url: url.clone(),
             fetcher: HttpFetcher::new(url, settings.ca_file.as_deref(), settings.timeout.0)?,
-            authorization: basic_authorization(&config.client_id, &secret),
+            client_id: config.client_id.clone(),
+            secret,
             request_slots: RequestSlots::new(),
             cache: TokenCache::new(config.cache_entries, config.cache_lifetime.0),
             timeout: settings.timeout.0,
@@ -123,7 +121,9 @@ impl IntrospectionClient {
     async fn request(&self, token: &str) -> Result<Map<String, Value>, String> {
         let url = &self.url;
         let question = FetchRequest::Form {
-            authorization: Some(self.authorization.to_string()),
+            authorization: Some(
+                basic_authorization(&self.client_id, &self.secret.current()).to_string(),
+            ),
             body: format!(
                 "token={}&token_type_hint=access_token",
                 percent_encode(token)
@@ -149,20 +149,19 @@ pub(crate) fn basic_authorization(client_id: &str, secret: &str) -> Zeroizing<St
     Zeroizing::new(format!("Basic {}", *encoded))
 }
 
-pub(crate) fn read_secret(path: &Path) -> Result<Zeroizing<String>, String> {
-    let file = std::fs::File::open(path).map_err(|error| error.to_string())?;
-    let mut text = Zeroizing::new(String::new());
-    let read = file
-        .take(SECRET_BYTES_MAX as u64 + 1)
-        .read_to_string(&mut text);
-    read.map_err(|error| error.to_string())?;
-    let secret = text.trim_end_matches(['\r', '\n']);
-    if secret.is_empty() || text.len() > SECRET_BYTES_MAX || secret.contains(['\r', '\n']) {
-        return Err(format!(
-            "expected the secret on a single line of at most {SECRET_BYTES_MAX} bytes"
-        ));
+/// Client secret in a file, which may be replaced while the server runs.
+pub(crate) struct ClientSecret(PathBuf);
+
+impl ClientSecret {
+    pub(crate) fn open(path: &Path) -> Result<ClientSecret, String> {
+        let loaded = mailrook_net::load_secret(path).map(Zeroizing::new);
+        loaded.map_err(|error| error.to_string())?;
+        Ok(ClientSecret(path.to_owned()))
     }
-    Ok(Zeroizing::new(secret.to_owned()))
+
+    pub(crate) fn current(&self) -> Zeroizing<String> {
+        Zeroizing::new(mailrook_net::read_secret(&self.0).expect("`open` has loaded the file"))
+    }
 }
 
 /// SHA-256 of a token.
@@ -298,15 +297,15 @@ mod tests {
         let path = dir.path().join("secret");
         let read = |text: &str| {
             std::fs::write(&path, text).unwrap();
-            read_secret(&path).map(|secret| secret.to_string())
+            ClientSecret::open(&path).map(|secret| secret.current().to_string())
         };
         assert_eq!(
             read("s3cret: with spaces\r\n").unwrap(),
             "s3cret: with spaces"
         );
-        for text in ["", "\n", "two\nlines\n", &"x".repeat(SECRET_BYTES_MAX + 1)] {
+        for text in ["", "\n", "two\nlines\n", &"x".repeat(4_097)] {
             assert!(read(text).is_err());
         }
-        assert!(read_secret(&dir.path().join("none")).is_err());
+        assert!(ClientSecret::open(&dir.path().join("none")).is_err());
     }
 }

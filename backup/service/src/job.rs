@@ -1,6 +1,6 @@
 //! Backup job: the repository location, and everything that a node needs to write to it.
 
-use std::{env, fs, path::Path};
+use std::{env, io, path::Path};
 
 use mailrook_admin_api::{BackupDestination, S3Access, Secret};
 use mailrook_backup::{BackupError, BackupTarget, BackupWriter, Recipient, RepositorySecrets};
@@ -10,9 +10,6 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use crate::error::{SettingsError, TaskError};
-
-/// Maximum length of an S3 secret key.
-const SECRET_BYTES_MAX: usize = 1024;
 
 /// Address of EC2's instance metadata service, unless `AWS_EC2_METADATA_SERVICE_ENDPOINT` names another.
 const METADATA_ENDPOINT: &str = "http://169.254.169.254";
@@ -182,17 +179,14 @@ pub fn configured_access(config: &BackupConfig) -> Result<S3Access, SettingsErro
     })
 }
 
+/// Reads the secret key. While its file is missing or half written, returns the previous one.
 fn read_secret(path: &Path) -> Result<Secret, SettingsError> {
-    let text = fs::read_to_string(path).map(Zeroizing::new);
-    let text = text.map_err(|cause| SettingsError::UnreadableSecret {
-        path: path.to_owned(),
-        cause,
-    })?;
-    let secret = text.trim_end_matches(['\r', '\n']);
-    if secret.is_empty() || secret.len() > SECRET_BYTES_MAX || secret.contains('\n') {
-        return Err(SettingsError::InvalidSecret(path.to_owned()));
-    }
-    Ok(Secret::new(secret.to_owned()))
+    let secret = mailrook_net::load_secret(path).or_else(|_| mailrook_net::read_secret(path));
+    let path = path.to_owned();
+    secret.map(Secret::new).map_err(|cause| match cause.kind() {
+        io::ErrorKind::InvalidData => SettingsError::InvalidSecret(path),
+        _ => SettingsError::UnreadableSecret { path, cause },
+    })
 }
 
 #[cfg(test)]

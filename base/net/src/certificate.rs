@@ -59,6 +59,9 @@ pub enum TlsCertificateError {
     /// There is no certificate in the PEM text.
     #[error("{0} contains no PEM certificate")]
     NoCertificate(String),
+    /// The chain has an incomplete or damaged PEM section.
+    #[error("{0} contains an incomplete PEM section")]
+    Incomplete(String),
     /// There is no private key in the PEM text.
     #[error("{0} contains no PEM private key")]
     NoKey(String),
@@ -154,6 +157,37 @@ impl Certificates {
     ) -> Result<Certificates, TlsCertificateError> {
         let name = name.to_owned();
         Certificates::from_named([Ok((pem.clone(), name.clone(), name))].into_iter())
+    }
+
+    /// Reads one pair of files again. Returns all certificates if that one has changed.
+    pub(crate) fn refreshed(
+        &self,
+        files: &CertificateFiles,
+    ) -> Result<Option<Certificates>, TlsCertificateError> {
+        let pem = CertificatePem {
+            chain: read_bounded(&files.chain)?,
+            key: read_bounded(&files.key)?,
+        };
+        let new = read_entry(
+            &pem,
+            files.chain.display().to_string(),
+            files.key.display().to_string(),
+        )?;
+        let is_outdated = |entry: &Entry| entry.name == new.name && entry.key.cert != new.key.cert;
+        if !self.entries.iter().any(is_outdated) {
+            return Ok(None);
+        }
+        // A chain that is cut off behind its leaf still matches the key.
+        let chain = without_byte_order_marks(&pem.chain);
+        if CertificateDer::pem_slice_iter(&chain).any(|section| section.is_err()) {
+            return Err(TlsCertificateError::Incomplete(new.name.clone()));
+        }
+        let mut all = Certificates::default();
+        for entry in &self.entries {
+            let current = if is_outdated(entry) { &new } else { entry };
+            all.add(current.clone());
+        }
+        Ok(Some(all))
     }
 
     /// Appends certificates. If two cover the same DNS name, the first wins.

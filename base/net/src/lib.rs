@@ -30,6 +30,7 @@ mod network;
 mod not_ready;
 pub mod proxy_protocol;
 mod registry;
+mod secret_file;
 mod serve;
 mod server_trust;
 mod session_id;
@@ -62,6 +63,7 @@ pub use registry::{
     SessionEndReason, SessionEndSignal, SessionEntry, SessionRegistration, SessionRegistry,
     StallReporter, StalledCommand,
 };
+pub use secret_file::{load_secret, loaded_secret_files, read_secret};
 pub use serve::{ClientConnection, ListenerSettings, PeerAddress, serve};
 pub use server_trust::Trust;
 pub use session_id::SessionId;

@@ -181,6 +181,25 @@ impl TlsAcceptor {
         self.replace(Certificates::from_files(&self.0.files)?)
     }
 
+    /// Reads the files of one configured certificate again, and returns true if that replaced it.
+    /// If they are invalid, nothing changes.
+    pub fn refresh(&self, files: &CertificateFiles) -> Result<bool, TlsCertificateError> {
+        // Handshakes must not wait for the disk, so the files are read without the lock.
+        let before = self.snapshot();
+        let chosen = self.0.current.read().chosen.clone();
+        let Some(certificates) = chosen.refreshed(files)? else {
+            return Ok(false);
+        };
+        let mut current = self.0.current.write();
+        // A concurrent replacement wins.
+        if !Arc::ptr_eq(&before, &current.snapshot) {
+            return Ok(false);
+        }
+        current.snapshot = self.0.join(&certificates, &current.ordered)?;
+        current.chosen = certificates;
+        Ok(true)
+    }
+
     /// Replaces the configured certificates, starting with the next handshake.
     pub fn replace(&self, certificates: Certificates) -> Result<(), TlsCertificateError> {
         let mut current = self.0.current.write();

@@ -88,6 +88,7 @@ pub(super) async fn running_server(
         client_drain: Arc::new(RwLock::new(client_drain)),
         queue: QueueMetrics::new(outgoing.map(OutgoingMail::handle)),
         spool_health: Arc::default(),
+        unusable_files: Default::default(),
         quarantine_reminder: Default::default(),
         health_metrics: HealthMetrics::default(),
         overview: OverviewCache::default(),

@@ -15,6 +15,7 @@ mod cluster_links;
 mod console;
 mod early_listeners;
 mod failed_logins;
+mod file_watch;
 mod filter;
 mod former_metrics;
 mod health;

@@ -114,6 +114,8 @@ pub struct RunningServer {
     pub(super) queue: QueueMetrics,
     /// State of the `sendmail` spool, as last read.
     pub(super) spool_health: Arc<RwLock<SpoolHealth>>,
+    /// Certificates and secrets whose files have been invalid for a while.
+    pub(super) unusable_files: RwLock<Vec<Finding>>,
     /// Result of the last check of the quarantine, so that `status` never waits for the disk.
     pub(super) quarantine_reminder: RwLock<Option<Finding>>,
     /// Metrics of the problems that `status` lists.

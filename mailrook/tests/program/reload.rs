@@ -4,7 +4,10 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use crate::harness::{Dev, Session};
+use crate::{
+    by_hand::until,
+    harness::{Dev, Session, mailrook, outcome},
+};
 
 fn edit(dev: &Dev, from: &str, to: &str) {
     let text = std::fs::read_to_string(dev.config()).unwrap();
@@ -127,4 +130,63 @@ fn reload_of_invalid_config_changes_nothing() {
     let (code, _, said) = dev.admin(&["reload"]);
     assert!(code == 1 && said.contains("server.key"), "{said}");
     assert!(session.ask("NOOP").starts_with("250 "));
+}
+
+fn accepts_size(dev: &Dev, size: u32) -> bool {
+    let (mut session, _) = Session::open(dev.port("smtp"));
+    session.ask("EHLO a.test");
+    session
+        .ask(&format!("MAIL FROM:<a@b.test> SIZE={size}"))
+        .starts_with("250 ")
+}
+
+#[test]
+fn environment_overrides_the_file_also_after_a_reload() {
+    let variable = "MAILROOK__SMTP__MESSAGE_SIZE_MAX";
+    let dev = Dev::start(&[], &[(variable, "1MB")]);
+    edit(
+        &dev,
+        "[login]",
+        "[smtp]\nmessage_size_max = \"9MB\"\n[login]",
+    );
+    assert_eq!(dev.admin(&["reload"]).0, 0);
+    assert!(accepts_size(&dev, 900_000) && !accepts_size(&dev, 2_000_000));
+
+    let mut show = mailrook(&["config", "show", "--config"]);
+    show.arg(dev.config()).env(variable, "1MB");
+    let (_, shown, _) = outcome(&show.output().unwrap());
+    let origin = format!("# smtp.message_size_max is set by {variable}\n");
+    assert!(shown.starts_with(&origin), "{shown}");
+}
+
+#[test]
+fn changed_certificate_is_loaded_without_the_edited_configuration() {
+    let dev = Dev::start(&[], &[]);
+    edit(
+        &dev,
+        "[login]",
+        "[smtp]\nmessage_size_max = \"1MB\"\n[login]",
+    );
+    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let key = made.signing_key.serialize_pem();
+    std::fs::write(dev.config().with_file_name("server.pem"), made.cert.pem()).unwrap();
+    std::fs::write(dev.config().with_file_name("server.key"), key).unwrap();
+    until("the new certificate is in use", || {
+        let (_, status, _) = dev.admin(&["status", "--json"]);
+        // Expiry of rcgen's certificates.
+        status.contains("4096-01-01").then_some(()).ok_or(status)
+    });
+    assert!(accepts_size(&dev, 2_000_000));
+}
+
+#[test]
+#[ignore = "needs --long"]
+fn key_file_that_stays_empty_is_reported() {
+    let dev = Dev::start(&[], &[]);
+    std::fs::write(dev.config().with_file_name("server.key"), "").unwrap();
+    until("the status names the file", || {
+        let (_, status, _) = dev.admin(&["status", "--json"]);
+        let is_reported = status.contains("server.key contains no PEM private key");
+        is_reported.then_some(()).ok_or(status)
+    });
 }

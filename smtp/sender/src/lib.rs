@@ -96,7 +96,8 @@ pub use sender_policies::{
 pub use settings::QueueRunnerSettings;
 pub use smtp_connection::{ByteStream, SmtpConnection, TlsHandshake};
 pub use smtp_transport::{
-    SmtpRoute, SmtpTransport, SmtpTransportDependencies, SmtpTransportSettings, TlsReportCollector,
+    RouteLogin, SmtpRoute, SmtpTransport, SmtpTransportDependencies, SmtpTransportSettings,
+    TlsReportCollector,
 };
 pub use srs_rewriter::SrsRewriter;
 pub use system_users::{

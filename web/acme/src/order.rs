@@ -1,6 +1,6 @@
 //! Runs one ACME order from any state, so that a node can resume an order that another started.
 
-use std::{sync::Arc, time::Duration};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use instant_acme::{
@@ -57,7 +57,11 @@ pub enum ChallengeKind {
 
 /// Credentials for external account binding (RFC 8555 §7.3.4).
 #[derive(Clone)]
-pub struct ExternalAccount(Arc<ExternalAccountKey>);
+pub struct ExternalAccount {
+    key_id: String,
+    key: Arc<ExternalAccountKey>,
+    key_file: Option<PathBuf>,
+}
 
 impl ExternalAccount {
     /// Accepts the HMAC key in standard or URL-safe Base64; `None` if it is invalid.
@@ -71,10 +75,23 @@ impl ExternalAccount {
             .decode(key)
             .ok()
             .filter(|key| !key.is_empty())?;
-        Some(ExternalAccount(Arc::new(ExternalAccountKey::new(
-            key_id.to_owned(),
-            &key,
-        ))))
+        Some(ExternalAccount {
+            key_id: key_id.to_owned(),
+            key: Arc::new(ExternalAccountKey::new(key_id.to_owned(), &key)),
+            key_file: None,
+        })
+    }
+
+    /// Follows changes of the file from which the key came.
+    pub fn with_key_file(mut self, path: PathBuf) -> ExternalAccount {
+        self.key_file = Some(path);
+        self
+    }
+
+    fn current_key(&self) -> Arc<ExternalAccountKey> {
+        let key = self.key_file.as_deref().map(mailrook_net::read_secret);
+        let current = key.and_then(|key| ExternalAccount::new(&self.key_id, &key.ok()?));
+        Arc::clone(&current.as_ref().unwrap_or(self).key)
     }
 }
 
@@ -215,7 +232,11 @@ impl OrderClient<'_> {
                 terms_of_service_agreed: true,
                 only_return_existing: false,
             };
-            let binding = self.request.external_account.map(|account| &*account.0);
+            let binding = self
+                .request
+                .external_account
+                .map(ExternalAccount::current_key);
+            let binding = binding.as_deref();
             let made = builder.create(&new, directory.to_owned(), binding).await;
             let (account, credentials) = match made {
                 Ok(made) => made,

@@ -21,7 +21,6 @@ use serde::Deserialize;
 use serde_json::Value;
 use thiserror::Error;
 use tokio::time::{Instant, timeout};
-use zeroize::Zeroizing;
 
 use self::{
     flow::{FlowSecret, code_challenge},
@@ -33,7 +32,7 @@ use crate::{
     claim_refusals::ClaimRefusals,
     claims::{check_required_claims, email_verified, is_account_verified, subject},
     http::FetchRequest,
-    introspection::{basic_authorization, read_secret},
+    introspection::{ClientSecret, basic_authorization},
     json_error::{describe_json_error, excerpt},
     jwt::UnverifiedJwt,
     key_cache::KeyCache,
@@ -62,7 +61,7 @@ pub struct OidcClientSettings {
 /// Client of one OpenID provider.
 pub struct OidcClient {
     settings: OidcClientSettings,
-    secret: Option<Zeroizing<String>>,
+    secret: Option<ClientSecret>,
     discovery: ProviderDiscovery,
     keys: Arc<KeyCache>,
     request_slots: RequestSlots,
@@ -155,7 +154,7 @@ impl OidcClient {
     /// Loads the configured files. Does not contact the provider.
     pub fn new(settings: OidcClientSettings) -> Result<OidcClient, TokenVerifierSetupError> {
         let secret = settings.webmail.client_secret_file.as_deref().map(|path| {
-            read_secret(path).map_err(|error| TokenVerifierSetupError::WebmailSecretFile {
+            ClientSecret::open(path).map_err(|error| TokenVerifierSetupError::WebmailSecretFile {
                 path: path.to_owned(),
                 error,
             })
@@ -167,10 +166,8 @@ impl OidcClient {
             TokenVerificationConfig::Introspection(_) => JwksConfig::default(),
         };
         let keys = KeyCache::new(&settings.oauth, jwks)?;
-        // Providers generate secrets without spaces, so any around it come from pasting.
-        let trim = |secret: Zeroizing<String>| Zeroizing::new(secret.trim().to_owned());
         Ok(OidcClient {
-            secret: secret.transpose()?.map(trim),
+            secret: secret.transpose()?,
             discovery: ProviderDiscovery::new(&settings.oauth.issuer, ca_file, limit)?,
             keys: Arc::new(keys),
             request_slots: RequestSlots::new(),
@@ -347,10 +344,12 @@ impl OidcClient {
             ("code_verifier", verifier.as_str()),
         ];
         let mut authorization = None;
-        match self.secret.as_deref() {
+        let secret = self.secret.as_ref().map(ClientSecret::current);
+        // Providers generate secrets without spaces, so any around it come from pasting.
+        match secret.as_ref().map(|secret| secret.trim()) {
             None => fields.push(("client_id", client_id)),
             Some(secret) if metadata.wants_secret_in_form => {
-                fields.extend([("client_id", client_id), ("client_secret", secret.as_str())]);
+                fields.extend([("client_id", client_id), ("client_secret", secret)]);
             }
             Some(secret) => {
                 authorization = Some(basic_authorization(client_id, secret).to_string());

@@ -5,12 +5,12 @@
 
 mod rspamd_reply;
 
-use std::{fs, io, path::Path, time::Duration};
+use std::{path::PathBuf, time::Duration};
 
 use bytes::Bytes;
 use hyper::{Request, StatusCode, header, http::request::Builder};
 use mailrook_config::{HookAddressConfig, HookConfig};
-use mailrook_net::send_http_request;
+use mailrook_net::{load_secret, read_secret, send_http_request};
 use mailrook_types::ReversePath;
 use tokio::time::timeout;
 
@@ -32,9 +32,6 @@ const RECIPIENTS_BYTES_MAX: usize = 48 << 10;
 /// Header field with the offset of a rewritten message in the reply's body. Requires `Flags: body_block`.
 const MESSAGE_OFFSET: &str = "Message-Offset";
 
-/// Maximum size of the rspamd password file.
-const PASSWORD_BYTES_MAX: usize = 4 << 10;
-
 /// Checks whether rspamd responds.
 pub(crate) async fn ping(address: &HookAddressConfig) -> Result<(), HookError> {
     exchange(address, Request::get("/ping"), Bytes::new(), 0)
@@ -46,7 +43,7 @@ pub(crate) async fn ping(address: &HookAddressConfig) -> Result<(), HookError> {
 pub(crate) struct RspamdClient {
     place: HookAddressConfig,
     timeout: Duration,
-    password: Option<String>,
+    password_file: Option<PathBuf>,
 }
 
 impl std::fmt::Debug for RspamdClient {
@@ -57,17 +54,17 @@ impl std::fmt::Debug for RspamdClient {
 
 impl RspamdClient {
     pub(crate) fn new(settings: &HookConfig) -> Result<RspamdClient, HookSetupError> {
-        let password = settings.password_file.as_deref().map(|path| {
-            read_password(path).map_err(|error| HookSetupError::Password {
+        if let Some(path) = &settings.password_file {
+            load_secret(path).map_err(|error| HookSetupError::Password {
                 hook: settings.name.clone(),
                 path: path.to_owned(),
                 error,
-            })
-        });
+            })?;
+        }
         Ok(RspamdClient {
             place: settings.address.clone(),
             timeout: settings.timeout.0,
-            password: password.transpose()?,
+            password_file: settings.password_file.clone(),
         })
     }
 
@@ -127,13 +124,14 @@ impl RspamdClient {
             request = request.header("Rcpt", recipient);
         }
         let tls = client.tls.as_ref();
+        let password = self.password_file.as_deref().map(read_secret);
         let optional = [
             ("IP", client.ip.map(|ip| ip.to_string())),
             ("Hostname", client.name.clone()),
             ("User", client.user.clone()),
             ("TLS-Version", tls.map(|tls| tls.version.clone())),
             ("TLS-Cipher", tls.map(|tls| tls.cipher.clone())),
-            ("Password", self.password.clone()),
+            ("Password", password.and_then(Result::ok)),
         ];
         for (name, text) in optional {
             if let Some(text) = text {
@@ -172,15 +170,4 @@ async fn exchange(
 /// there.
 fn header_value(text: &str) -> Vec<u8> {
     text.bytes().filter(|b| !b.is_ascii_control()).collect()
-}
-
-fn read_password(path: &Path) -> io::Result<String> {
-    let text = fs::read_to_string(path)?;
-    match text.trim_end_matches(['\r', '\n']) {
-        "" => Err(io::Error::other("the file is empty")),
-        password if password.len() > PASSWORD_BYTES_MAX => {
-            Err(io::Error::other("the file is too long for a password"))
-        }
-        password => Ok(password.to_owned()),
-    }
 }

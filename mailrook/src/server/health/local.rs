@@ -97,6 +97,7 @@ impl RunningServer {
         problems.extend(denials.map(|denial| relay_denied(host, &denial)));
         let spool = self.config.read().local.spool.clone();
         problems.extend(spool_problems(host, &spool, &self.spool_health.read()));
+        problems.extend(self.unusable_files.read().clone());
         problems.extend(self.quarantine_reminder.read().clone());
         problems.extend(self.local_node().iter().flat_map(link_problems));
         problems.extend(status.catch_ups.iter().filter_map(failing_catch_up));

@@ -1,17 +1,16 @@
 //! Outbound mail settings, built from `[outgoing]`.
 
-use std::{fs, path::Path, time::Duration};
+use std::time::Duration;
 
 use mailrook_config::{
     self, Config, MailRouteCredentials, MailRouteDomain, MailRouteHost, MailRouteTargetConfig,
 };
 use mailrook_routing::route::{MailRoute, MailRouteTable, MailRouteTarget, MailRouteTls};
-use mailrook_sender::{QueueRunnerSettings, RetrySchedule, SmtpRoute, SmtpTransportSettings};
+use mailrook_sender::{
+    QueueRunnerSettings, RetrySchedule, RouteLogin, SmtpRoute, SmtpTransportSettings,
+};
 use mailrook_smtp_proto::client::SmtpCredentials;
 use zeroize::Zeroizing;
-
-/// Maximum size of a password file. A password is one line, so anything longer is the wrong file.
-const PASSWORD_BYTES_MAX: usize = 4_096;
 
 /// Settings of the queue runner.
 pub fn sender(config: &Config) -> Result<QueueRunnerSettings, String> {
@@ -85,30 +84,23 @@ fn route(configured: &mailrook_config::MailRouteConfig) -> Result<SmtpRoute, Str
     })
 }
 
-fn login(login: &MailRouteCredentials) -> Result<SmtpCredentials, String> {
+fn login(login: &MailRouteCredentials) -> Result<RouteLogin, String> {
     let path = &login.password_file;
-    let password = read_password(path);
-    Ok(SmtpCredentials {
-        user: login.user.clone(),
-        password: password
-            .map_err(|why| format!("cannot read the password in {}: {why}", path.display()))?,
+    let password = mailrook_net::load_secret(path)
+        .map_err(|why| format!("cannot read the password in {}: {why}", path.display()))?;
+    Ok(RouteLogin {
+        credentials: SmtpCredentials {
+            user: login.user.clone(),
+            password: Zeroizing::new(password),
+        },
+        password_file: Some(path.clone()),
     })
-}
-
-fn read_password(path: &Path) -> Result<Zeroizing<String>, String> {
-    let text = fs::read_to_string(path).map_err(|error| error.to_string())?;
-    let text = Zeroizing::new(text);
-    // Editors add a trailing newline.
-    let password = text.strip_suffix('\n').unwrap_or(&text);
-    let password = password.strip_suffix('\r').unwrap_or(password);
-    if password.is_empty() || password.len() > PASSWORD_BYTES_MAX || password.contains('\n') {
-        return Err("expected a single line containing only the password".to_owned());
-    }
-    Ok(Zeroizing::new(password.to_owned()))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::{fs, path::Path};
+
     use mailrook_dns::DnsName;
 
     use super::*;
@@ -149,7 +141,7 @@ mod tests {
             smart.implicit_tls
                 && smart.route.target == MailRouteTarget::Host(name("smtp.isp.test"))
         );
-        let login = smart.login.as_ref().unwrap();
+        let login = smart.login.as_ref().unwrap().current();
         assert_eq!(
             (login.user.as_str(), login.password.as_str()),
             ("us", "s3cret")
@@ -171,6 +163,11 @@ mod tests {
             let chosen = settings.source(&remote.parse().unwrap());
             assert_eq!(chosen.unwrap().to_string(), source);
         }
+
+        fs::write(folder.path().join("password"), "rotated").unwrap();
+        mailrook_net::load_secret(&folder.path().join("password")).unwrap();
+        let login = smart.login.as_ref().unwrap().current();
+        assert_eq!(login.password.as_str(), "rotated");
 
         for wrong in ["", "\n", "two\nlines\n"] {
             fs::write(folder.path().join("password"), wrong).unwrap();

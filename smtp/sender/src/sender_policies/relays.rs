@@ -99,9 +99,12 @@ impl SenderRelay {
         Some(SmtpRoute {
             route: MailRoute { target, port, tls },
             implicit_tls: self.has_implicit_tls(),
-            login: self.login.as_ref().map(|login| SmtpCredentials {
-                user: login.user.clone(),
-                password: login.password.clone().into(),
+            login: self.login.as_ref().map(|login| {
+                SmtpCredentials {
+                    user: login.user.clone(),
+                    password: login.password.clone().into(),
+                }
+                .into()
             }),
         })
     }

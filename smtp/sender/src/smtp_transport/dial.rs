@@ -230,7 +230,7 @@ impl AddressDialer<'_> {
             )
         };
         if let Some(route) = &self.destination.route {
-            config.credentials.clone_from(&route.login);
+            config.credentials = route.login.as_ref().map(|login| login.current());
             if route.implicit_tls {
                 let verified;
                 (stream, verified) = self.start_implicit_tls(secured, stream, &config).await?;

@@ -35,7 +35,7 @@ use mailrook_routing::{
 use mailrook_types::Domain;
 use rustls::RootCertStore;
 
-pub use settings::{SmtpRoute, SmtpTransportSettings};
+pub use settings::{RouteLogin, SmtpRoute, SmtpTransportSettings};
 pub use tls_reports::TlsReportCollector;
 
 use crate::{

@@ -1,6 +1,6 @@
 //! Settings of the SMTP transport, and its limits.
 
-use std::{collections::HashSet, net::IpAddr, time::Duration};
+use std::{collections::HashSet, net::IpAddr, path::PathBuf, time::Duration};
 
 use mailrook_config::OutgoingConfig;
 use mailrook_routing::route::{MailRoute, MailRouteSettings, MailRouteTable};
@@ -47,7 +47,36 @@ pub struct SmtpRoute {
     /// Uses implicit TLS (RFC 8314 §3.3).
     pub implicit_tls: bool,
     /// Credentials for SMTP AUTH.
-    pub login: Option<SmtpCredentials>,
+    pub login: Option<RouteLogin>,
+}
+
+/// Credentials of a route.
+#[derive(Clone, Debug)]
+pub struct RouteLogin {
+    /// User, and the password at the time when the route was set up.
+    pub credentials: SmtpCredentials,
+    /// File from which the password came, and in which it may be replaced.
+    pub password_file: Option<PathBuf>,
+}
+
+impl RouteLogin {
+    /// Returns the credentials for a new connection.
+    pub fn current(&self) -> SmtpCredentials {
+        let mut credentials = self.credentials.clone();
+        if let Some(Ok(password)) = self.password_file.as_deref().map(mailrook_net::read_secret) {
+            credentials.password = password.into();
+        }
+        credentials
+    }
+}
+
+impl From<SmtpCredentials> for RouteLogin {
+    fn from(credentials: SmtpCredentials) -> RouteLogin {
+        RouteLogin {
+            credentials,
+            password_file: None,
+        }
+    }
 }
 
 impl SmtpTransportSettings {

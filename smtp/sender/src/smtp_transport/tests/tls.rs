@@ -204,10 +204,13 @@ async fn a_smart_host_is_logged_in_at_under_tls_alone() {
         world.settings.routes.default = Some(SmtpRoute {
             route,
             implicit_tls,
-            login: Some(SmtpCredentials {
-                user: "us".to_owned(),
-                password: "s3cret".to_owned().into(),
-            }),
+            login: Some(
+                SmtpCredentials {
+                    user: "us".to_owned(),
+                    password: "s3cret".to_owned().into(),
+                }
+                .into(),
+            ),
         });
         assert_eq!(world.send("x\r\n").await, "delivered by smart.test");
         let literal = world.courier().open(&domain("[127.0.0.8]")).await;

@@ -1,0 +1,189 @@
+//! Picks up changed certificates and secrets, from the files of the configuration in force. The
+//! configuration file itself is not read: it may be half edited.
+//!
+//! Contents are polled, because inotify and modification times miss swapped symbolic links and
+//! network file systems.
+
+use std::{
+    collections::BTreeMap,
+    os::unix::fs::FileTypeExt,
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+
+use mailrook_admin_api::{Finding, Severity, Subsystem};
+use mailrook_config::Config;
+use mailrook_net::{TlsAcceptor, load_secret, loaded_secret_files};
+use serde_json::Value;
+use tokio::{task::spawn_blocking, time::sleep};
+use tracing::info;
+use zeroize::Zeroizing;
+
+use super::RunningServer;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Time for which a file may be invalid, as it is while it is replaced, before that is reported.
+const GRACE: Duration = Duration::from_secs(30);
+
+/// Problem of each file that cannot be used.
+type Failures = Vec<(PathBuf, Finding)>;
+
+/// Polls the files until it is cancelled.
+pub(super) async fn run(running: &RunningServer) {
+    let mut failing_since = BTreeMap::new();
+    loop {
+        let config = running.config.read().clone();
+        let tls = running.tls.clone();
+        if let Ok(failures) = spawn_blocking(move || poll(&config, tls.as_ref())).await {
+            *running.unusable_files.write() = lasting(failures, &mut failing_since, Instant::now());
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Reads each file again. An invalid one does not hold up the others.
+fn poll(config: &Config, tls: Option<&TlsAcceptor>) -> Failures {
+    let problem = |subsystem: Subsystem, found: String| {
+        let advice = "Correct the file, and let the server's user read it. Until then its \
+                      previous content stays in use, and a restart may fail.";
+        let finding = Finding::new(Severity::Warning, "node", &config.hostname, found);
+        finding.with_advice(advice).in_subsystem(subsystem)
+    };
+    let mut failures = Vec::new();
+    for files in config.certificate_files() {
+        let tls = tls.filter(|_| !is_pipe(&files.chain) && !is_pipe(&files.key));
+        match tls.map(|tls| tls.refresh(&files)) {
+            Some(Ok(true)) => info!(file = %files.chain.display(), "loaded a changed certificate"),
+            Some(Err(error)) => {
+                let found = format!("A certificate cannot be reloaded: {error}.");
+                failures.push((files.chain, problem(Subsystem::Certificate, found)));
+            }
+            Some(Ok(false)) | None => {}
+        }
+    }
+    // A reload may have removed a file from the configuration.
+    let settings = serde_json::to_value(config).unwrap_or_default();
+    for path in loaded_secret_files() {
+        if mentions(&settings, &path)
+            && !is_pipe(&path)
+            && let Err(error) = load_secret(&path).map(Zeroizing::new)
+        {
+            let found = format!(
+                "The secret in {} cannot be reloaded: {error}.",
+                path.display()
+            );
+            failures.push((path, problem(Subsystem::Configuration, found)));
+        }
+    }
+    failures
+}
+
+/// True for a file that cannot be read a second time.
+fn is_pipe(path: &Path) -> bool {
+    path.metadata().is_ok_and(|file| file.file_type().is_fifo())
+}
+
+fn mentions(settings: &Value, path: &Path) -> bool {
+    match settings {
+        Value::String(text) => Path::new(text) == path,
+        Value::Array(items) => items.iter().any(|item| mentions(item, path)),
+        Value::Object(table) => table.values().any(|value| mentions(value, path)),
+        _ => false,
+    }
+}
+
+/// Updates the time since which each file has failed, and returns the problems beyond [`GRACE`].
+fn lasting(
+    failures: Failures,
+    since: &mut BTreeMap<PathBuf, Instant>,
+    now: Instant,
+) -> Vec<Finding> {
+    since.retain(|path, _| failures.iter().any(|(failed, _)| failed == path));
+    let mut problems = Vec::new();
+    for (path, problem) in failures {
+        if now - *since.entry(path).or_insert(now) >= GRACE {
+            problems.push(problem);
+        }
+    }
+    problems
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, os::unix::fs::symlink};
+
+    use mailrook_net::read_secret;
+
+    use super::*;
+
+    const CONFIG: &str = "hostname = 'm.test'\n\
+        [[tls.certificate]]\nchain = 'data/a.pem'\nkey = 'data/a.key'\n\
+        [[tls.certificate]]\nchain = 'data/b.pem'\nkey = 'data/b.key'\n\
+        [[hook]]\nkind = 'rspamd'\naddress = '127.0.0.1:1'\npassword_file = 'data/secret'\n";
+
+    /// Writes new files and swaps the link `data` to them, as the kubelet does.
+    fn mount(folder: &Path, version: &str) -> Config {
+        let new = folder.join(version);
+        fs::create_dir(&new).unwrap();
+        for name in ["a", "b"] {
+            let made = rcgen::generate_simple_self_signed([format!("{name}.test")]).unwrap();
+            fs::write(new.join(format!("{name}.pem")), made.cert.pem()).unwrap();
+            let key = made.signing_key.serialize_pem();
+            fs::write(new.join(format!("{name}.key")), key).unwrap();
+        }
+        fs::write(new.join("secret"), version).unwrap();
+        symlink(version, folder.join("next")).unwrap();
+        fs::rename(folder.join("next"), folder.join("data")).unwrap();
+        Config::parse(CONFIG, &folder.join("m.toml")).unwrap()
+    }
+
+    #[test]
+    fn half_written_pair_keeps_its_certificate_while_others_renew() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = mount(folder.path(), "1");
+        let tls = crate::tls::acceptor(&config).unwrap().unwrap();
+        let (old_a, old_b) = (tls.chain(Some("a.test")), tls.chain(Some("b.test")));
+        mount(folder.path(), "2");
+        let read = |name: &str| fs::read_to_string(folder.path().join(name)).unwrap();
+        let cut_chain = read("2/a.pem") + "-----BEGIN CERTIFICATE-----\nMIIB\n";
+        for (name, half) in [
+            ("2/a.key", read("1/a.key")),
+            ("2/a.pem", String::new()),
+            ("2/a.pem", cut_chain),
+        ] {
+            let whole = read(name);
+            fs::write(folder.path().join(name), half).unwrap();
+            assert_eq!(poll(&config, Some(&tls)).len(), 1);
+            assert_eq!(tls.chain(Some("a.test")), old_a);
+            assert_ne!(tls.chain(Some("b.test")), old_b);
+            fs::write(folder.path().join(name), whole).unwrap();
+        }
+        assert!(poll(&config, Some(&tls)).is_empty());
+        assert_ne!(tls.chain(Some("a.test")), old_a);
+    }
+
+    #[test]
+    fn secret_is_replaced_and_an_empty_one_is_reported_if_it_lasts() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = mount(folder.path(), "1");
+        let path = folder.path().join("data/secret");
+        assert_eq!(read_secret(&path).unwrap(), "1");
+        let (start, mut since) = (Instant::now(), BTreeMap::new());
+        for (seconds, content, secret, problems) in [
+            (0, "2", "2", 0),
+            (5, "", "2", 0),
+            (35, "\n", "2", 1),
+            (40, "3", "3", 0),
+            (45, "", "3", 0),
+        ] {
+            fs::write(&path, content).unwrap();
+            let now = start + Duration::from_secs(seconds);
+            assert_eq!(
+                lasting(poll(&config, None), &mut since, now).len(),
+                problems
+            );
+            assert_eq!(read_secret(&path).unwrap(), secret);
+        }
+    }
+}
