@@ -36,9 +36,9 @@ settings! {
         /// is rejected for its score.
         #[serde(skip_serializing_if = "Option::is_none")]
         reject_threshold: Option<SpamScoreConfig>, parse_score(1), agree(Front), example(15.0);
-        /// Forwards spam, marked as such, to the remote targets of aliases. If `false`, the message
-        /// is rejected for all its recipients, because forwarding spam damages this server's
-        /// reputation with the remote hosts.
+        /// Forwards spam, marked as such, to the remote targets of aliases. If `false`, their copies
+        /// are held, and spam without other recipients is rejected. Forwarding spam damages this
+        /// server's reputation.
         forward_spam: bool = false, boolean, agree(Front);
         /// Handling of mail that fails DMARC: `"honour"` files it into Junk under `p=reject` or
         /// `p=quarantine`; `"refuse"` rejects it under `p=reject`, which also affects most mailing

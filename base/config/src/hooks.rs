@@ -9,6 +9,7 @@ use std::{
 use serde::{Serialize, Serializer};
 
 use super::{
+    Config,
     declaration::settings,
     reader::TableReader,
     value::{TimeSpan, choice, parsed_string, path, single_line, span, string_list},
@@ -29,7 +30,8 @@ settings! {
             shown("127.0.0.1:8891");
         /// Unique name of the filter in logs, header fields and metrics.
         name: Option<String>, single_line, default_is("the address"), shown("opendkim");
-        /// Mail to filter: from remote hosts (`"inbound"`), from users (`"submission"`), or both.
+        /// Mail to filter: from remote hosts (`"inbound"`), from users (`"submission"`), or over
+        /// LMTP (`"lmtp"`).
         applies_to: Vec<HookMailSource> = ["inbound"], string_list(judged), agree(Front);
         // The maximum equals the time limit for all filters together. Virus scanners take seconds.
         /// Timeout for each response. In addition, all filters share a budget of 18 seconds per
@@ -81,6 +83,8 @@ pub enum HookMailSource {
     Inbound,
     /// Mail submitted by users.
     Submission,
+    /// Mail that another MTA delivers over LMTP.
+    Lmtp,
 }
 
 /// Action when a filter does not respond.
@@ -240,12 +244,46 @@ fn read_hook(entry: &TableReader<'_, '_>, line: usize) -> Option<HookConfig> {
     })
 }
 
+impl Config {
+    /// Returns a warning for each way by which inbound mail bypasses the hooks.
+    pub fn hook_bypasses(&self) -> Vec<String> {
+        let has_hook = |source: HookMailSource| {
+            self.hook
+                .iter()
+                .any(|hook| hook.applies_to.contains(&source))
+        };
+        let mut warnings = Vec::new();
+        if !has_hook(HookMailSource::Inbound) {
+            return warnings;
+        }
+        let listed = Vec::from_iter(self.smtp_client.iter().flat_map(|entry| &entry.networks));
+        let trusted = self
+            .filter
+            .trusted
+            .iter()
+            .filter(|one| !listed.contains(one));
+        let trusted = Vec::from_iter(trusted.map(|one| one.0.to_string())).join(", ");
+        if !trusted.is_empty() {
+            warnings.push(format!(
+                "no hook checks mail from filter.trusted ({trusted}); to scan it, move these \
+                 networks to an [[smtp_client]] entry, or set trusted = []"
+            ));
+        }
+        if !self.listen.lmtp.is_empty() && !has_hook(HookMailSource::Lmtp) {
+            let text = "no hook checks LMTP mail; to scan it, add \"lmtp\" to hook.applies_to";
+            warnings.push(text.to_owned());
+        }
+        warnings
+    }
+}
+
 fn judged(text: &str) -> Result<HookMailSource, String> {
     match text {
         "inbound" => Ok(HookMailSource::Inbound),
         "submission" => Ok(HookMailSource::Submission),
+        "lmtp" => Ok(HookMailSource::Lmtp),
         _ => Err(format!(
-            "{text:?} is not one of \"inbound\", \"submission\""
+            "{text:?} is not one of \"inbound\", \"submission\", \"lmtp\""
         )),
     }
 }
@@ -278,6 +316,18 @@ mod tests {
         assert_eq!(second.on_failure, HookFailureConfig::Defer);
         assert_eq!(second.applies_to.len(), 2);
         assert_shown_whole(&config);
+    }
+
+    #[test]
+    fn mail_that_bypasses_the_hooks_is_reported() {
+        let hook = "[[hook]]\nkind = 'milter'\naddress = 'unix:/run/a.sock'\n";
+        let closed = "applies_to = ['inbound', 'lmtp']\n[filter]\ntrusted = []\n";
+        for (parts, count) in [(["", ""], 0), ([hook, ""], 2), ([hook, closed], 0)] {
+            let mut config = parse(&parts.concat()).unwrap();
+            config.listen.lmtp = vec![crate::ListenAddress::Any(24)];
+            let warnings = config.hook_bypasses();
+            assert_eq!(warnings.len(), count, "{warnings:?}");
+        }
     }
 
     #[test]
@@ -326,7 +376,7 @@ mod tests {
             ),
             (
                 "kind = \"milter\"\naddress = \"a:1\"\napplies_to = [\"all\"]",
-                "8: hook.applies_to: \"all\" is not one of \"inbound\", \"submission\"",
+                "8: hook.applies_to: \"all\" is not one of \"inbound\", \"submission\", \"lmtp\"",
             ),
         ] {
             assert_eq!(parse(&format!("[[hook]]\n{hook}\n")).unwrap_err(), expected);

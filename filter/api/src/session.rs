@@ -9,13 +9,19 @@ use mailrook_smtp_proto::{HelloName, MailCommand, SmtpReply, SmtpServiceKind};
 use mailrook_store_api::meta::LoginAccount;
 use mailrook_types::{AccountId, Address, Domain, Timestamp};
 
-use crate::{MessageVerdict, SpamExemptions};
+use crate::{ClientFiltering, MessageVerdict, SpamExemptions};
 
 /// Filter for connections and their mail.
 pub trait SmtpFilter: Send + Sync + 'static {
     /// Opens a session for a new connection. `None` marks the client as trusted: all its mail is
     /// accepted, with any sender. Not called for LMTP.
     fn open_session(&self, client: &SmtpConnectionInfo) -> Option<Box<dyn FilterSession>>;
+
+    /// Opens a session for an LMTP connection, if its mail is to be filtered.
+    fn open_lmtp_session(&self, client: &SmtpConnectionInfo) -> Option<Box<dyn FilterSession>> {
+        let _ = client;
+        None
+    }
 }
 
 /// Client and server of a connection.
@@ -25,13 +31,14 @@ pub struct SmtpConnectionInfo {
     pub ip: Option<IpAddr>,
     /// Port of the client; 0 if there is none.
     pub port: u16,
-    /// Service that the client connected to: [`SmtpServiceKind::Mx`] or
-    /// [`SmtpServiceKind::Submission`].
+    /// Service that the client connected to.
     pub service: SmtpServiceKind,
     /// Name of this server.
     pub hostname: Domain,
     /// Session id in the log.
     pub session: String,
+    /// Filtering that applies to the client.
+    pub filtering: ClientFiltering,
 }
 
 /// Accepts a stage, or rejects it with a reply. In [`FilterSession::on_connect`] any rejection (554
@@ -83,6 +90,13 @@ pub trait FilterSession: Send {
     /// client for the sender, so that a bounce would not be backscatter.
     fn is_sender_authorized(&mut self) -> BoxFuture<'_, bool> {
         Box::pin(ready(false))
+    }
+
+    /// Returns the address that a message came from, if it is known. That is `peer`, the address of
+    /// the connection, unless the peer is a gateway.
+    fn original_client(&self, peer: Option<IpAddr>, message: &[u8]) -> Option<IpAddr> {
+        let _ = message;
+        peer
     }
 
     /// Evaluates a complete message, ending the transaction.

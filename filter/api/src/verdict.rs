@@ -46,9 +46,14 @@ pub struct DeliveryInstructions {
     pub is_junk_for_all: bool,
     /// Names and reasons of the hooks that quarantined the message. If set, all copies are held.
     pub quarantine: Option<Box<str>>,
-    /// Rejection to send if the message would be forwarded to a remote host. `None` allows
-    /// forwarding.
+    /// Set if the message must not be forwarded to a remote host. Such copies are held; if there
+    /// are no others, the client gets this rejection instead.
     pub forwarding_refusal: Option<SmtpReply>,
+    /// True if the client has already accepted the message for this site, and would bounce it to a
+    /// possibly forged sender after a rejection.
+    pub is_accepted_upstream: bool,
+    /// True if the client's entry vouches for the envelope sender, also towards access rules.
+    pub is_sender_vouched: bool,
     /// Changes of the recipients, in order.
     pub recipient_changes: Vec<RecipientChange>,
     /// Names of the filters that removed recipients, for the trace.

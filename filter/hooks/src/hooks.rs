@@ -102,6 +102,11 @@ impl Hooks {
         self.begin_session(HookMailSource::Submission)
     }
 
+    /// Starts a session for LMTP. `None` if no hook applies.
+    pub fn begin_lmtp_session(&self) -> Option<HookSession> {
+        self.begin_session(HookMailSource::Lmtp)
+    }
+
     /// Status of each hook.
     pub fn statuses(&self) -> impl Iterator<Item = HookStatus> {
         self.hooks.iter().map(|hook| HookStatus {

@@ -44,6 +44,13 @@ impl MessageAssessment {
         }
     }
 
+    /// Sends the message to Junk for all accounts, and forbids forwarding it.
+    pub(crate) fn mark_as_spam(&mut self) {
+        self.instructions.junk_accounts.clone_from(&self.accounts);
+        self.instructions.is_junk_for_all = true;
+        self.forbid_forwarding = true;
+    }
+
     pub(crate) fn reject(self, judgement: MessageVerdict, why: &'static str) -> RejectedMessage {
         RejectedMessage {
             verdict: judgement,

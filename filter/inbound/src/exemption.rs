@@ -36,12 +36,10 @@ pub(crate) fn apply(
     assessment.report.add_note("rule", "allow");
     // One recipient's exemption says nothing about the sender's other mail.
     assessment.reputation_subjects.clear();
-    let instructions = &mut assessment.instructions;
     if findings.is_refused {
-        instructions.junk_accounts.clone_from(&assessment.accounts);
-        instructions.is_junk_for_all = true;
-        assessment.forbid_forwarding = true;
+        assessment.mark_as_spam();
     }
+    let instructions = &mut assessment.instructions;
     if !findings.is_disowned {
         let junk = &mut instructions.junk_accounts;
         junk.retain(|account| exemption.accounts.binary_search(account).is_err());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use mailrook_bayes::JunkClassifier;
 use mailrook_config::SpamFilterConfig;
 use mailrook_dns::{DnsName, DnsNameError, Resolve};
-use mailrook_filter_api::{self as mail_filter, SmtpConnectionInfo, SmtpFilter};
+use mailrook_filter_api::{self as mail_filter, ClientFiltering, SmtpConnectionInfo, SmtpFilter};
 use mailrook_hooks::Hooks;
 use mailrook_mailauth::MessageAuthenticator;
 use mailrook_net::BlockingPool;
@@ -110,33 +110,43 @@ impl SpamFilter {
 }
 
 impl SmtpFilter for SpamFilter {
-    /// Inbound mail is filtered unless it comes from a trusted network or a Unix socket. Submitted
-    /// mail goes only to the hooks that apply to it.
+    /// Inbound mail is filtered as the client's entry says. Submitted mail goes only to the hooks
+    /// that apply to it.
     fn open_session(
         &self,
         client: &SmtpConnectionInfo,
     ) -> Option<Box<dyn mail_filter::FilterSession>> {
-        let state = &self.0;
-        let visit = match client.service {
+        let (state, filtering) = (&self.0, &client.filtering);
+        let hooks = filtering.hooks.then_some(&state.hooks);
+        let session = match client.service {
+            SmtpServiceKind::Mx if is_unfiltered(filtering) => return None,
             SmtpServiceKind::Mx => {
-                let address = client.ip?;
-                let trusted = state.settings.trusted.iter();
-                if trusted.clone().any(|network| network.0.contains(address)) {
-                    return None;
-                }
-                if state.settings.enabled {
-                    SpamFilterSession::for_inbound(Arc::clone(state), client.clone(), address)
-                } else {
-                    let hooks = state.hooks.begin_inbound_session();
-                    SpamFilterSession::for_hooks(Arc::clone(state), client.clone(), hooks)
-                }
+                let hooks = hooks.and_then(Hooks::begin_inbound_session);
+                SpamFilterSession::for_inbound(Arc::clone(state), client.clone(), hooks)
             }
             SmtpServiceKind::Submission => {
-                let hooks = state.hooks.begin_submission_session()?;
-                SpamFilterSession::for_hooks(Arc::clone(state), client.clone(), Some(hooks))
+                let hooks = hooks?.begin_submission_session()?;
+                SpamFilterSession::for_hooks(Arc::clone(state), client.clone(), hooks)
             }
-            SmtpServiceKind::Lmtp => return None,
+            SmtpServiceKind::Lmtp => {
+                let hooks = state.hooks.begin_lmtp_session()?;
+                SpamFilterSession::for_hooks(Arc::clone(state), client.clone(), hooks)
+            }
         };
-        Some(Box::new(visit))
+        Some(Box::new(session))
     }
+
+    fn open_lmtp_session(
+        &self,
+        client: &SmtpConnectionInfo,
+    ) -> Option<Box<dyn mail_filter::FilterSession>> {
+        self.open_session(client)
+    }
+}
+
+/// True if an entry leaves the filter nothing to do, as `filter.trusted` does.
+fn is_unfiltered(filtering: &ClientFiltering) -> bool {
+    filtering.senders_authenticated
+        && !(filtering.hooks || filtering.spam_filter || filtering.is_gateway)
+        && filtering.spam_header.is_none()
 }

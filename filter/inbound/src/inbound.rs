@@ -42,6 +42,9 @@ pub(crate) struct InboundConnection {
     /// True if an allow rule may apply, so that a blocklist rejection is postponed until the
     /// message has been received.
     pub(crate) may_be_exempt: bool,
+    /// True if this was a gateway's connection. A rejection would then cause backscatter, and
+    /// greylisting would test only the gateway.
+    pub(crate) is_behind_gateway: bool,
     /// Set after MAIL.
     pub(crate) spf: Option<PendingSpf>,
 }
@@ -144,6 +147,7 @@ impl InboundConnection {
             client_lookup: lookup,
             spoke_early: false,
             may_be_exempt: false,
+            is_behind_gateway: false,
             spf: None,
         }
     }
@@ -203,6 +207,7 @@ impl InboundConnection {
         let exempt = message.exemptions.map(|of| of.exemption(verdict));
         let exempt = exempt.unwrap_or_default();
         if !exempt.is_for_any
+            && !self.is_behind_gateway
             && let Some(refused) =
                 lookup.and_then(|lookup| refused_by_list(state, self.address, lookup))
         {
@@ -245,6 +250,8 @@ impl InboundConnection {
                 },
                 &mut assessment,
             );
+        } else if is_refused && self.is_behind_gateway {
+            assessment.mark_as_spam();
         } else if is_refused {
             record_dmarc_result();
             count(&state.metrics.refused_by_score);
@@ -257,12 +264,20 @@ impl InboundConnection {
         }
         let report = &mut assessment.report;
         if !exempt.is_for_all
+            && !self.is_behind_gateway
             && let Err(reply) = self.check_greylist(state, &evidence, message, report).await
         {
             return Err(assessment.reject(MessageVerdict::Refuse(reply), "greylisted"));
         }
         record_dmarc_result();
-        add_authentication(state, message, evidence.verdict, &mut assessment);
+        let keeps_tags = self.is_behind_gateway;
+        add_authentication(
+            state,
+            message,
+            evidence.verdict,
+            keeps_tags,
+            &mut assessment,
+        );
         Ok(assessment)
     }
 
@@ -309,8 +324,8 @@ impl InboundConnection {
             forwarders,
             report,
         );
-        let by_good_list = evidence.is_by_good_list(message);
-        rule::dmarc::apply_dmarc_policy(verdict, settings.dmarc, forwarders, by_good_list, report)
+        let never_rejects = self.is_behind_gateway || evidence.is_by_good_list(message);
+        rule::dmarc::apply_dmarc_policy(verdict, settings.dmarc, forwarders, never_rejects, report)
     }
 
     async fn gather_evidence(
@@ -428,8 +443,8 @@ impl InboundConnection {
 
     /// Writes the spam report, and returns the verdict.
     pub(crate) fn finish(
-        &self,
         state: &FilterState,
+        client: IpAddr,
         assessment: MessageAssessment,
         message: &ReceivedMessage<'_>,
     ) -> MessageVerdict {
@@ -457,7 +472,7 @@ impl InboundConnection {
             true => "junk",
             false => "accepted",
         };
-        let (from, client) = (&message.mail.reverse_path, self.address);
+        let from = &message.mail.reverse_path;
         let (score, tests) = (report.score(), report.matched_rules());
         info!(mail = message.id, %from, %client, outcome, %score, tests, "filter verdict");
         report.trace(outcome, state.spam_threshold());
@@ -508,7 +523,7 @@ fn is_refused_by_score(
 
 /// Adds the results of SPF, DKIM, DMARC and ARC to the message's trace, in the format of
 /// `Authentication-Results`.
-fn trace_authentication(state: &FilterState, results: &AuthenticationResults) {
+pub(crate) fn trace_authentication(state: &FilterState, results: &AuthenticationResults) {
     let text = std::fmt::from_fn(|f| {
         let field = state.authenticator.results_header(results);
         let field = String::from_utf8_lossy(&field);
@@ -519,18 +534,19 @@ fn trace_authentication(state: &FilterState, results: &AuthenticationResults) {
 }
 
 /// Adds the authentication results to the delivery instructions, and removes header fields that
-/// claim to come from this server.
-fn add_authentication(
+/// claim to come from this server. With `keeps_tags`, the fields of other spam filters stay.
+pub(crate) fn add_authentication(
     state: &FilterState,
     message: &ReceivedMessage<'_>,
     verdict: AuthenticationResults,
+    keeps_tags: bool,
     assessment: &mut MessageAssessment,
 ) {
     let authenticator = &state.authenticator;
     let instructions = &mut assessment.instructions;
     instructions.header_fields = authenticator.results_header(&verdict);
     let honest = remove_fields(&message.octets, |field| {
-        authenticator.is_forged(field) || is_spam_filter_field(field)
+        authenticator.is_forged(field) || (!keeps_tags && is_spam_filter_field(field))
     });
     instructions.replacement = honest.map(Bytes::from);
     instructions.authentication = SenderAuthentication::Checked(Box::new(verdict));

@@ -8,6 +8,7 @@
 //!
 //! - `inbound` collects the evidence and decides; `session` is called by the SMTP server.
 //! - `client_lookup` checks the client when it connects: its host name, DNS lists, and reputation.
+//! - `original_client` and `upstream` handle mail that comes through a gateway.
 //! - [`Greylist`] defers suspicious mail until it is retried.
 //! - [`ReputationStore`] counts the results of earlier mail, by domain and network.
 //! - `spam_report` adds up the scores and explains them.
@@ -30,12 +31,14 @@ mod hook_adapter;
 mod inbound;
 mod metrics;
 mod monitored_resolver;
+mod original_client;
 mod reputation;
 mod reputation_subject;
 mod rule;
 mod session;
 mod spam_report;
 mod spam_score;
+mod upstream;
 
 #[cfg(test)]
 mod tests;

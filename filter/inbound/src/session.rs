@@ -5,11 +5,11 @@ use std::{net::IpAddr, sync::Arc};
 use futures::future::{BoxFuture, ready};
 use mailrook_config::EarlyTalkerConfig;
 use mailrook_filter_api::{
-    self as mail_filter, EarlyTalk, FilterResult, HelloInfo, MessageVerdict, ReceivedMessage,
-    RecipientInfo, SmtpConnectionInfo,
+    self as mail_filter, ClientFiltering, EarlyTalk, FilterResult, HelloInfo, MessageVerdict,
+    ReceivedMessage, RecipientInfo, SenderAuthentication, SmtpConnectionInfo,
 };
 use mailrook_hooks as hooks;
-use mailrook_smtp_proto::{EnhancedCode, MailCommand, ReplyCode, SmtpReply};
+use mailrook_smtp_proto::{EnhancedCode, MailCommand, ReplyCode, SmtpReply, SmtpServiceKind};
 use mailrook_store_api::meta::LoginAccount;
 use tracing::info;
 
@@ -19,6 +19,8 @@ use crate::{
     hook_adapter::{self, HelloDetails, HookAdapter},
     inbound::{InboundConnection, is_for_abuse_contact},
     metrics::count,
+    original_client::OriginalClient,
+    upstream,
 };
 
 /// Session of the spam filter for one connection.
@@ -26,7 +28,7 @@ pub(crate) struct SpamFilterSession {
     state: Arc<FilterState>,
     client: SmtpConnectionInfo,
     greeted: Option<HelloDetails>,
-    /// Filter state of an inbound connection; `None` for other sessions.
+    /// Filter state of a connection whose own client is scored; `None` for other sessions.
     inbound: Option<InboundConnection>,
     hooks: Option<HookAdapter>,
 }
@@ -35,39 +37,104 @@ impl SpamFilterSession {
     pub(crate) fn for_inbound(
         state: Arc<FilterState>,
         client: SmtpConnectionInfo,
-        address: IpAddr,
+        hooks: Option<hooks::HookSession>,
     ) -> SpamFilterSession {
+        let is_scored = state.settings.enabled && !is_upstream(&client.filtering);
+        let scored = client.ip.filter(|_| is_scored);
         SpamFilterSession {
-            hooks: state.hooks.begin_inbound_session().map(HookAdapter),
-            inbound: Some(InboundConnection::new(&state, address)),
+            hooks: hooks.map(HookAdapter),
+            inbound: scored.map(|address| InboundConnection::new(&state, address)),
             state,
             client,
             greeted: None,
         }
     }
 
-    /// Creates a session that runs only the hooks, if there are any.
+    /// Creates a session that runs only the hooks.
     pub(crate) fn for_hooks(
         state: Arc<FilterState>,
-        client: SmtpConnectionInfo,
-        hooks: Option<hooks::HookSession>,
+        mut client: SmtpConnectionInfo,
+        hooks: hooks::HookSession,
     ) -> SpamFilterSession {
+        client.filtering = ClientFiltering::default();
         SpamFilterSession {
             state,
             client,
             greeted: None,
             inbound: None,
-            hooks: hooks.map(HookAdapter),
+            hooks: Some(HookAdapter(hooks)),
+        }
+    }
+
+    /// Assesses a message from a gateway, or from a client that is exempt from the spam filter.
+    async fn assess_upstream(
+        &mut self,
+        message: &ReceivedMessage<'_>,
+    ) -> Result<MessageAssessment, RejectedMessage> {
+        let (state, filtering) = (&self.state, &self.client.filtering);
+        if !filtering.is_gateway {
+            let helo = self.greeted.as_ref().map(|hello| hello.name.clone());
+            let helo = helo.unwrap_or_default();
+            let client = (self.client.ip).map(|address| OriginalClient { address, helo });
+            return Ok(upstream::authenticate(state, client.as_ref(), false, message).await);
+        }
+        let client = OriginalClient::find(&message.octets, &filtering.networks);
+        let mut assessment = match &client {
+            Some(client) if filtering.spam_filter && state.settings.enabled => {
+                let mut inbound = InboundConnection::new(state, client.address);
+                inbound.is_behind_gateway = true;
+                inbound.start_spf(
+                    state,
+                    client.helo.clone(),
+                    message.mail.reverse_path.clone(),
+                );
+                inbound.judge(state, None, message).await?
+            }
+            _ => upstream::authenticate(state, client.as_ref(), true, message).await,
+        };
+        let address = client.map(|client| client.address.to_string());
+        (assessment.report).add_note("client", address.as_deref().unwrap_or("unknown"));
+        Ok(assessment)
+    }
+
+    /// Applies what the client says about a message that has passed the filter and the hooks.
+    fn accept(
+        &self,
+        mut assessment: MessageAssessment,
+        message: &ReceivedMessage<'_>,
+    ) -> MessageVerdict {
+        let filtering = &self.client.filtering;
+        upstream::apply_spam_header(filtering, message, &mut assessment);
+        let refusal = forwarding_refusal(&self.state, &assessment, message);
+        let instructions = &mut assessment.instructions;
+        instructions.forwarding_refusal = refusal;
+        instructions.is_accepted_upstream = is_upstream(filtering);
+        instructions.is_sender_vouched = filtering.senders_authenticated;
+        if filtering.senders_authenticated || self.client.service == SmtpServiceKind::Lmtp {
+            instructions.authentication = SenderAuthentication::Trusted;
+        }
+        match self.client.ip {
+            Some(client) if self.inbound.is_some() || is_upstream(filtering) => {
+                InboundConnection::finish(&self.state, client, assessment, message)
+            }
+            _ => {
+                let is_unwanted = instructions.is_junk_for_all || instructions.quarantine.is_some();
+                instructions.suppress_reports =
+                    is_unwanted && self.client.service != SmtpServiceKind::Submission;
+                MessageVerdict::Deliver(assessment.instructions)
+            }
         }
     }
 
     async fn judge(&mut self, message: ReceivedMessage<'_>) -> MessageVerdict {
-        let assessment = match &mut self.inbound {
-            Some(inbound) => {
-                let hello = self.greeted.as_ref();
-                inbound.judge(&self.state, hello, &message).await
-            }
-            None => Ok(MessageAssessment::new(&message)),
+        let assessment = if let Some(inbound) = &mut self.inbound {
+            let hello = self.greeted.as_ref();
+            inbound.judge(&self.state, hello, &message).await
+        } else if is_upstream(&self.client.filtering) {
+            // Boxed, so that it does not enlarge the future of every message.
+            Box::pin(self.assess_upstream(&message)).await
+        } else {
+            Ok(MessageAssessment::new(&message))
         };
         let assessment = match (assessment, &mut self.hooks) {
             (Ok(assessment), Some(hooks)) => {
@@ -75,14 +142,7 @@ impl SpamFilterSession {
             }
             (assessment, _) => assessment,
         };
-        let assessment = assessment.map(|mut assessment| {
-            assessment.instructions.forwarding_refusal =
-                forwarding_refusal(&self.state, &assessment, &message);
-            match &self.inbound {
-                Some(inbound) => inbound.finish(&self.state, assessment, &message),
-                None => MessageVerdict::Deliver(assessment.instructions),
-            }
-        });
+        let assessment = assessment.map(|assessment| self.accept(assessment, &message));
         assessment.unwrap_or_else(|stopped| {
             let from = &message.mail.reverse_path;
             // Same field names as in the log lines about delivered mail.
@@ -185,6 +245,14 @@ impl mail_filter::FilterSession for SpamFilterSession {
         })
     }
 
+    fn original_client(&self, peer: Option<IpAddr>, message: &[u8]) -> Option<IpAddr> {
+        let filtering = &self.client.filtering;
+        match filtering.is_gateway {
+            true => OriginalClient::find(message, &filtering.networks).map(|client| client.address),
+            false => peer,
+        }
+    }
+
     fn judge_message<'a>(
         &'a mut self,
         message: ReceivedMessage<'a>,
@@ -200,6 +268,11 @@ impl mail_filter::FilterSession for SpamFilterSession {
             hooks.0.reset();
         }
     }
+}
+
+/// True if the client passes on mail that it has accepted, so that it is not scored itself.
+fn is_upstream(filtering: &ClientFiltering) -> bool {
+    filtering.is_gateway || !filtering.spam_filter
 }
 
 /// Returns the rejection for spam that would be forwarded to a remote host, unless the site allows
@@ -218,7 +291,7 @@ fn forwarding_refusal(
         SmtpReply::new(
             ReplyCode::MailboxUnavailable550,
             EnhancedCode::NOT_AUTHORISED,
-            "message rejected as spam for all recipients, because one of them forwards to a remote host",
+            "message rejected as spam, because the recipient forwards to a remote host",
         )
     })
 }
@@ -238,13 +311,11 @@ async fn run_hooks(
     match hooks.0.message(message.id, octets).await {
         hooks::CombinedVerdict::Pass(changes) => {
             hook_adapter::add_hook_notes(&changes.notes, &mut assessment.report);
+            if changes.junk {
+                assessment.mark_as_spam();
+            }
             let instructions = &mut assessment.instructions;
             instructions.quarantine = hook_adapter::quarantine_text(&changes.quarantined_by);
-            if changes.junk {
-                instructions.junk_accounts.clone_from(&assessment.accounts);
-                instructions.is_junk_for_all = true;
-                assessment.forbid_forwarding = true;
-            }
             if changes.octets.is_some() {
                 instructions.replacement = changes.octets;
             }

@@ -5,6 +5,7 @@ mod backends;
 mod dmarc;
 mod failures;
 mod forwards;
+mod gateways;
 mod greylist;
 mod hooks;
 pub(crate) mod rig;

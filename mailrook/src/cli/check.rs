@@ -41,7 +41,7 @@ pub fn check(file: &Path, config: &Config, context: &Context) -> Result<(), CliE
     } else if privileges::is_root() {
         context.output.warn(NO_USER);
     }
-    for doubt in config.warnings() {
+    for doubt in [config.warnings(), config.hook_bypasses()].concat() {
         context.output.warn(&doubt);
     }
     for name in &config.outgoing.own_names {

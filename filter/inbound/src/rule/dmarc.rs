@@ -38,13 +38,13 @@ pub(crate) enum DmarcConsequence {
     Defer(SmtpReply),
 }
 
-/// Scores a message's DMARC result and returns the action to take. `by_good_list` is true for mail
-/// from a mailing list with a good reputation.
+/// Scores a message's DMARC result and returns the action to take. `never_rejects` is true for mail
+/// from a gateway, or from a mailing list with a good reputation.
 pub(crate) fn apply_dmarc_policy(
     verdict: &AuthenticationResults,
     policy: DmarcEnforcementConfig,
     forwarders: &[DnsName],
-    by_good_list: bool,
+    never_rejects: bool,
     report: &mut SpamReport,
 ) -> DmarcConsequence {
     if !matches!(
@@ -77,7 +77,7 @@ pub(crate) fn apply_dmarc_policy(
         (DmarcPolicyAction::None, _) | (_, DmarcEnforcementConfig::Score) => {
             DmarcConsequence::Nothing
         }
-        (DmarcPolicyAction::Reject, DmarcEnforcementConfig::Refuse) if !by_good_list => {
+        (DmarcPolicyAction::Reject, DmarcEnforcementConfig::Refuse) if !never_rejects => {
             DmarcConsequence::Refuse(dmarc_refusal(verdict))
         }
         (DmarcPolicyAction::Quarantine | DmarcPolicyAction::Reject, _) => DmarcConsequence::Junk,

@@ -20,7 +20,7 @@ fn message(author: &str) -> String {
     format!("From: {author}\nDate: Fri, 18 Dec 2026 12:00:00 +0000\n\ntext")
 }
 
-async fn add(rig: &Rig, action: Action, sender: &str) {
+pub(super) async fn add(rig: &Rig, action: Action, sender: &str) {
     add_for(rig, PolicySubject::Site, action, sender).await;
 }
 

@@ -525,23 +525,27 @@ async fn rig_with_group() -> Rig {
 }
 
 #[tokio::test]
-async fn junk_is_refused_where_it_would_be_passed_on() {
+async fn spam_is_rejected_only_if_every_copy_would_be_forwarded() {
     let rig = rig_with_group().await;
     teach(&rig, None, 200).await;
     let front = rig.front_with(never_twice);
     let from = "a@good.test";
-    for (number, to) in [AWAY, GROUP].into_iter().enumerate() {
+    for (number, (to, code)) in [(AWAY, "550 5.7.1"), (GROUP, "250")]
+        .into_iter()
+        .enumerate()
+    {
         let reply = front.send_to(GOOD, from, to, &junk(1_000 + number)).await;
-        assert!(reply.starts_with("550 5.7.1"), "{to}: {reply}");
+        assert!(reply.starts_with(code), "{to}: {reply}");
     }
-    assert_eq!((rig.queued().await, front.mail("Junk").await.len()), (0, 0));
+    assert_eq!((rig.queued().await, front.mail("Junk").await.len()), (1, 1));
+    assert_eq!(rig.twin.summary(ShardId(1)).await.unwrap().held, 1);
     assert_eq!((front.metric("junk"), front.metric("accepted")), (2, 0));
     // Only an account gets it, and contacts for abuse get junk.
     for (number, to) in [TO, "postmaster@second.test"].into_iter().enumerate() {
         let reply = front.send_to(GOOD, from, to, &junk(1_010 + number)).await;
         assert!(reply.starts_with("250"), "{to}: {reply}");
     }
-    assert_eq!((rig.queued().await, front.mail("Junk").await.len()), (1, 1));
+    assert_eq!((rig.queued().await, front.mail("Junk").await.len()), (2, 2));
     let lenient = rig.front_with(only_names);
     let reply = lenient.send_to(GOOD, from, GROUP, &junk(1_020)).await;
     assert!(reply.starts_with("250"), "{reply}");

@@ -5,7 +5,7 @@ use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use mailrook_auth::LoginServices;
 use mailrook_bayes::JunkClassifier;
-use mailrook_config::{HookConfig, SpamFilterConfig, TimeSpan};
+use mailrook_config::{HookConfig, SmtpClientConfig, SpamFilterConfig, TimeSpan};
 use mailrook_dns::{
     DnsName, Resolve,
     resolve::{LookupResult, QueryType, RecordData},
@@ -55,6 +55,8 @@ pub(crate) struct Rig {
     pub(crate) quiet: Arc<Quiet>,
     pub(crate) keys: Arc<OurKeys>,
     pub(crate) tracer: mailrook_trace::Tracer,
+    /// `[[smtp_client]]` tables of the servers.
+    pub(crate) clients: String,
 }
 
 /// DNS of which parts do not answer.
@@ -88,6 +90,7 @@ impl Resolve for Quiet {
 /// One server of the cluster.
 pub(crate) struct Front {
     front: SmtpServer,
+    pub(crate) service: SmtpServiceKind,
     pub(crate) filter: Arc<SpamFilter>,
     pub(crate) reports: DmarcResultCollector,
     /// Its connection to the tables.
@@ -132,6 +135,7 @@ impl Rig {
             dns,
             keys: Arc::default(),
             tracer: mailrook_trace::Tracer::default(),
+            clients: String::new(),
         }
     }
 
@@ -166,6 +170,10 @@ impl Rig {
         };
         adjust(&mut settings);
         let hostname = Domain::parse("mx.example.test").unwrap();
+        let trusted = Vec::from_iter(settings.trusted.iter().map(|one| one.0.to_string()));
+        let clients = format!("[filter]\ntrusted = {trusted:?}\n{}", self.clients);
+        let mut front_settings = FrontSettings::new(hostname.clone());
+        front_settings.clients = SmtpClientConfig::parse_all(&clients).unwrap();
         let reports = DmarcResultCollector::new(Arc::clone(&shared));
         let services = SpamFilterDependencies {
             dns: Arc::clone(&self.quiet) as _,
@@ -224,7 +232,8 @@ impl Rig {
         };
         let (trigger, shutdown) = ShutdownTrigger::new();
         Front {
-            front: SmtpServer::new(FrontSettings::new(hostname), services),
+            front: SmtpServer::new(front_settings, services),
+            service: SmtpServiceKind::Mx,
             filter,
             reports,
             tables,
@@ -263,7 +272,7 @@ impl Front {
         };
         let endpoint = SmtpEndpoint {
             name: "smtp",
-            service: SmtpServiceKind::Mx,
+            service: self.service,
             tls: None,
             implicit_tls: false,
             plaintext_auth: false,
@@ -299,7 +308,10 @@ impl Front {
         let message = message.replace('\n', "\r\n");
         let mut reply = String::new();
         for line in [
-            format!("EHLO {hello}"),
+            match self.service {
+                SmtpServiceKind::Lmtp => format!("LHLO {hello}"),
+                _ => format!("EHLO {hello}"),
+            },
             format!("MAIL FROM:<{from}>"),
             format!("RCPT TO:<{to}>"),
             "DATA".to_owned(),

@@ -1,0 +1,129 @@
+//! Finds the client from which a gateway received a message, in `Received` (RFC 5321 §4.4).
+//!
+//! The gateway wrote the topmost field. The field below it is equally reliable only if the one
+//! above names another host of the gateway. The sender may have written all the rest, and also the
+//! HELO name within a field.
+
+use std::net::IpAddr;
+
+use mailrook_mime::parse_header_fields;
+use mailrook_net::IpNetwork;
+
+/// Maximum length of a field that is parsed. Real ones, with TLS details, stay below 1 KiB.
+const FIELD_BYTES_MAX: usize = 8 << 10;
+
+/// SMTP client of one hop.
+#[derive(Debug)]
+pub(crate) struct OriginalClient {
+    pub(crate) address: IpAddr,
+    pub(crate) helo: String,
+}
+
+impl OriginalClient {
+    /// Returns the latest client outside the networks of `gateway`; `None` if a field on the way to
+    /// it is missing or ambiguous.
+    pub(crate) fn find(message: &[u8], gateway: &[IpNetwork]) -> Option<OriginalClient> {
+        for field in parse_header_fields(message).filter(|field| field.has_name("Received")) {
+            let client = OriginalClient::parse(field.value)?;
+            if !gateway.iter().any(|own| own.contains(client.address)) {
+                return Some(client);
+            }
+        }
+        None
+    }
+
+    fn parse(value: &[u8]) -> Option<OriginalClient> {
+        if value.len() > FIELD_BYTES_MAX {
+            return None;
+        }
+        let text = String::from_utf8_lossy(value);
+        let words: Vec<&str> = text.split_ascii_whitespace().collect();
+        // An earlier "by" could be part of the HELO name.
+        let end = words
+            .iter()
+            .rposition(|word| word.eq_ignore_ascii_case("by"))?;
+        let [from, name, comments @ ..] = &words[..end] else {
+            return None;
+        };
+        if !from.eq_ignore_ascii_case("from") {
+            return None;
+        }
+        let (mut helo, mut addresses) = (*name, Vec::new());
+        // For a client without a host name, Exim puts the address where others put the HELO name.
+        let is_exim = |word: &&str| word.starts_with("(helo=") || word.starts_with("(port=");
+        if comments.first().is_some_and(is_exim) {
+            addresses.extend(parse_address(name));
+        }
+        let mut comments = comments.iter().map(|word| word.trim_matches(['(', ')']));
+        while let Some(word) = comments.next() {
+            match word.strip_prefix("helo=") {
+                Some(given) => helo = given,
+                None if matches!(word, "HELO" | "EHLO") => helo = comments.next()?,
+                None => addresses.extend(parse_address(word)),
+            }
+        }
+        addresses.dedup();
+        match addresses[..] {
+            [address] => Some(OriginalClient {
+                address,
+                helo: helo.to_owned(),
+            }),
+            _ => None,
+        }
+    }
+}
+
+/// Parses a bare address, or a literal (RFC 5321 §4.1.3) that a port may follow.
+fn parse_address(word: &str) -> Option<IpAddr> {
+    let text = match word.rsplit_once('[') {
+        Some((_, literal)) => literal.split_once(']')?.0,
+        None => word,
+    };
+    let text = text.to_ascii_lowercase();
+    let address: IpAddr = text.trim_start_matches("ipv6:").parse().ok()?;
+    Some(address.to_canonical())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Puts these fields above a forged one, and describes the client.
+    fn find(fields: &str) -> Option<String> {
+        let forged = "Received: from x (x [203.0.113.6]) by gw";
+        let message = format!("Received: {fields}\r\n{forged}\r\n\r\n");
+        let client = OriginalClient::find(message.as_bytes(), &["10.0.0.0/8".parse().unwrap()])?;
+        Some(format!("{} {}", client.helo, client.address))
+    }
+
+    #[test]
+    fn helo_name_is_never_taken_for_the_address() {
+        for format in [
+            "from NAME (mx.test [192.0.2.7])\r\n\t(using TLSv1.3 (256/256 bits))\r\n\tby gw (Postfix)",
+            "from NAME (root@mx.test [IPv6:::ffff:192.0.2.7] (may be forged)) by gw (8.17.1/8.17.1)",
+            "from mx.test ([192.0.2.7]:4321 helo=NAME) by gw with esmtp (Exim 4.96)",
+            "from [192.0.2.7] (port=4321 helo=NAME) by gw",
+            "from NAME (192.0.2.7) by gw (10.0.0.1) with Microsoft SMTP Server",
+            "from unknown (HELO NAME) ([192.0.2.7]) by gw",
+            "from scan (scan [10.0.0.2]) by gw\r\nX: y\r\nReceived: from NAME ([192.0.2.7]) by scan",
+        ] {
+            for helo in ["a.test", "[10.0.0.1]", "203.0.113.6", "by"] {
+                let expected = Some(format!("{helo} 192.0.2.7"));
+                assert_eq!(find(&format.replace("NAME", helo)), expected, "{format}");
+            }
+            let injected = format.replace("NAME", "x (x [203.0.113.6]) by gw");
+            assert_eq!(find(&injected), None, "{format}");
+        }
+    }
+
+    #[test]
+    fn search_ends_at_a_field_without_a_client() {
+        for field in [
+            "by gw (Postfix, from userid 33)",
+            "from [10.0.0.2] by gw",
+            "",
+        ] {
+            assert_eq!(find(field), None, "{field}");
+        }
+    }
+}
