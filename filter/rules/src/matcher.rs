@@ -176,6 +176,12 @@ impl<'a> RuleMatcher<'a> {
         first.filter(|rule| rule.action == Action::Reject)
     }
 
+    /// True if the envelope alone shows that the copy for a destination will be held.
+    pub fn is_held_early(&self, to: Destination<'_>) -> bool {
+        let first = self.matches(to).first().map(|one| one.rule);
+        first.is_some_and(|rule| rule.action == Action::Hold && rule.conditions.header.is_none())
+    }
+
     /// Returns the rules whose patterns match a destination, the strongest first. Before the
     /// message data, the header pattern of a rule that has other patterns counts as matching.
     pub fn matches(&self, to: Destination<'_>) -> Vec<RuleMatch<'a>> {
@@ -222,7 +228,7 @@ impl<'a> RuleMatcher<'a> {
             (self.headers.as_ref()).is_none_or(|found| found.contains(pattern))
         };
         let is_match = !rule.has_expired(self.now)
-            && (of.origin == Origin::Any || of.origin == self.origin)
+            && (of.origin == self.origin || [of.origin, self.origin].contains(&Origin::Any))
             && (sender.is_none() || by_envelope || by_author)
             && of.client.is_none_or(has_client)
             && (of.recipient.as_ref()).is_none_or(|one| recipients.contains(one))
@@ -233,6 +239,48 @@ impl<'a> RuleMatcher<'a> {
             by_envelope,
             by_author,
         })
+    }
+}
+
+impl RuleIndex {
+    /// Returns the enforced rule that stops a forward to the remote address `target`.
+    ///
+    /// A forward is inbound mail that the site also sends, so rules for either origin apply. The
+    /// forwarding address is the `login` of the envelope.
+    pub fn forwarding_block(
+        &self,
+        envelope: Envelope<'_>,
+        header: &[u8],
+        target: &Address,
+    ) -> Option<&Rule> {
+        let to = Destination {
+            recipient: target,
+            canonical: target,
+            address: target,
+            account: None,
+        };
+        let mut matcher = RuleMatcher::new(self, envelope);
+        if !envelope.is_submitted {
+            matcher.origin = Origin::Any;
+        }
+        let forwarder = envelope
+            .login
+            .map(MailboxPattern::matching)
+            .unwrap_or_default();
+        let applies = |rule: &&Rule| {
+            let of = &rule.conditions;
+            // A stranger could forge the sender that an exception names.
+            let is_proven = envelope.is_submitted
+                || of.sender.as_ref().is_none_or(|one| forwarder.contains(one));
+            rule.enforced && of.recipient.is_some() && (rule.action != Action::Allow || is_proven)
+        };
+        let matches = matcher.matches(to);
+        let mut rule = matches.into_iter().map(|one| one.rule).find(applies)?;
+        if rule.conditions.header.is_some() {
+            let matches = matcher.with_header(header, &[]).matches(to);
+            rule = matches.into_iter().map(|one| one.rule).find(applies)?;
+        }
+        (rule.action >= Action::Hold).then_some(rule)
     }
 }
 

@@ -15,12 +15,14 @@ use futures::future::join_all;
 use mailrook_cache::{Cache, EvictionPolicy};
 use mailrook_filter_api::count;
 use mailrook_net::BlockingPool;
+use mailrook_rules::{Rule, RuleIndex};
 use mailrook_sieve_store::SieveStore;
 use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{
     AccountDirectory, DeliveryRequest, MailboxRecipient, Mailstore, OperationTracker,
     PreparedMessage, StoreError,
     namespaces::NamespaceCache,
+    policies::PolicyCache,
     shard::{CommandRefusal, DeliveryOutcome, SieveDeliveryRefusal, TrackingId},
 };
 use mailrook_types::{AccountId, Domain, MailboxName, Timestamp};
@@ -89,6 +91,7 @@ pub struct SieveDelivery {
     pub(crate) dependencies: SieveDependencies,
     pub(crate) metrics: SieveMetrics,
     pub(crate) aliases: mailrook_rules::AliasRestrictions,
+    pub(crate) rules: Arc<PolicyCache<Rule, RuleIndex>>,
     pub(crate) namespaces: NamespaceCache,
     pub(crate) heavy_accounts: AccountLocks,
     pub(crate) heavy_pool: BlockingPool,
@@ -156,6 +159,7 @@ impl SieveDelivery {
             dependencies,
             metrics: SieveMetrics::default(),
             aliases: Default::default(),
+            rules: Arc::new(RuleIndex::cache()),
             namespaces: NamespaceCache::default(),
             heavy_accounts: AccountLocks::default(),
             // Half the cores stay free for other mail.
@@ -167,6 +171,11 @@ impl SieveDelivery {
                 .build(),
             shared_failure: Mutex::default(),
         }
+    }
+
+    /// Returns the cache of the access rules, so that a process compiles them only once.
+    pub fn rule_cache(&self) -> Arc<PolicyCache<Rule, RuleIndex>> {
+        Arc::clone(&self.rules)
     }
 
     /// Counters since the start of the process.

@@ -2,6 +2,7 @@
 
 mod automatic;
 mod edited_header;
+mod enforced_rules;
 mod event;
 mod redirect;
 mod shared_mailbox;
@@ -52,6 +53,8 @@ pub(crate) struct Plan {
     pub(crate) limited_recipients: u64,
     /// Script that discards or rejects the accepted message, if the account stores no copy.
     pub(crate) dropped_by: Option<String>,
+    /// Reason why a rejected message is held as undeliverable instead.
+    pub(crate) hold_detail: Option<String>,
     pub(crate) shared_edit: Option<SharedEdit>,
 }
 
@@ -82,6 +85,7 @@ impl Plan {
             failures: chain.failures.clone(),
             limited_recipients: 0,
             dropped_by: None,
+            hold_detail: None,
             shared_edit: None,
         }
     }
@@ -223,7 +227,10 @@ impl Planner<'_> {
     }
 
     async fn add_actions(&mut self, outcome: &Outcome) -> Result<(), StoreError> {
-        for action in &outcome.actions {
+        // A vacation reply depends on where the message is stored.
+        let mut actions = Vec::from_iter(&outcome.actions);
+        actions.sort_by_key(|action| matches!(action.kind, ActionKind::Vacation(_)));
+        for action in actions {
             match &action.kind {
                 ActionKind::Store(store) => self.store(action, store).await?,
                 ActionKind::Vacation(vacation) => self.vacation(action, vacation).await?,

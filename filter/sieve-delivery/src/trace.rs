@@ -67,6 +67,7 @@ impl Attempt<'_> {
         let sent = (plan.actions.outgoing.iter())
             .filter(|mail| mail.envelope.origin != QueuedMessageOrigin::Automatic)
             .flat_map(|mail| &mail.jobs)
+            .filter(|job| job.hold.is_none())
             .flat_map(|job| &job.recipients)
             .map(|to| &to.address);
         let sent_before = plan.events.iter().filter_map(|event| match event {
@@ -78,7 +79,9 @@ impl Attempt<'_> {
             let targets: Vec<String> = targets.iter().map(ToString::to_string).collect();
             note_for("forwarded", owner, targets.join(", "));
         }
-        if let Some(script) = &plan.dropped_by {
+        if let Some(detail) = &plan.hold_detail {
+            note_for("held", owner, format_args!("undeliverable: {detail}"));
+        } else if let Some(script) = &plan.dropped_by {
             note_for(
                 "discarded",
                 owner,

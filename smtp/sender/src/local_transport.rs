@@ -35,7 +35,7 @@ use self::{
     resolution::{AddressTargets, SUBADDRESS_SEPARATOR},
     results::{
         deferred_result, missing_result, no_backends_result, requeued_result, result_priority,
-        store_error_result, to_delivery_result,
+        store_error_result, to_delivery_result, to_forward_result,
     },
 };
 use crate::{
@@ -315,6 +315,7 @@ impl LocalTransport {
         }
         let opened = self.mailstore.open_operation_sequence().await;
         let mut lane = opened.map_err(|error| store_error_result(&error))?;
+        let is_forward = envelope.custody.forwarded_by.is_some();
         let delivered = match &self.sieve {
             Some(sieve) => {
                 let mail = incoming_mail(envelope);
@@ -328,8 +329,9 @@ impl LocalTransport {
                         original: original.map(|(kind, address)| (&**kind, &**address)),
                         notify: recipient.notify,
                         is_junk: mail.provenance.is_junk,
-                        // A rejected journal report stays queued.
-                        may_reject: envelope.origin == QueuedMessageOrigin::Journal,
+                        // A rejected journal report stays queued, and a forward returns to its owner.
+                        may_reject: envelope.origin == QueuedMessageOrigin::Journal
+                            || (is_forward && recipient.target.is_some()),
                     });
                 }
                 sieve.deliver(&mut lane, delivery, &mail, &recipients).await
@@ -358,7 +360,12 @@ impl LocalTransport {
                 Arc::clone(&self.mailstore),
             ));
         }
-        Ok(results.into_iter().map(to_delivery_result).collect())
+        let convert = if is_forward {
+            to_forward_result
+        } else {
+            to_delivery_result
+        };
+        Ok(results.into_iter().map(convert).collect())
     }
 
     /// Name of an account's Junk mailbox; `None` if it has none, or cannot be read.

@@ -5,17 +5,22 @@
 
 use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
 
+use mailrook_config::ClientPreset;
 use mailrook_rules::{
     AliasAccess, AliasRestrictions, AliasSender, Destination, Envelope, HitCounter, Rule,
     RuleIndex, RuleMatcher,
 };
+use mailrook_sieve_delivery::SieveDelivery;
 use mailrook_smtp_proto::{EnhancedCode, MailCommand, ReplyCode, SmtpReply};
-use mailrook_store_api::{StoreError, meta::LoginAccount, policies::PolicyCache};
+use mailrook_store_api::{
+    StoreError, canonical_recipient, meta::LoginAccount, policies::PolicyCache,
+};
 use mailrook_types::{Address, ReversePath, Timestamp};
 use tokio::time::timeout;
 
 use crate::{
     OutgoingMailDependencies,
+    delivery::check_quarantine,
     policy::{self, recipient::RecipientRoute},
     server::SmtpServerState,
     transaction::MailTransaction,
@@ -30,7 +35,7 @@ const AUTHORS_MAX: usize = 32;
 
 /// Access rule caches and counters that all SMTP sessions share.
 pub(crate) struct AccessRules {
-    rules: PolicyCache<Rule, RuleIndex>,
+    rules: Arc<PolicyCache<Rule, RuleIndex>>,
     aliases: AliasRestrictions,
     hits: Option<Arc<HitCounter>>,
 }
@@ -58,9 +63,12 @@ pub(crate) struct RuleClient<'a> {
 }
 
 impl AccessRules {
-    pub(crate) fn new(outgoing: Option<&OutgoingMailDependencies>) -> Arc<AccessRules> {
+    pub(crate) fn new(
+        outgoing: Option<&OutgoingMailDependencies>,
+        sieve: Option<&SieveDelivery>,
+    ) -> Arc<AccessRules> {
         Arc::new(AccessRules {
-            rules: RuleIndex::cache(),
+            rules: sieve.map_or_else(|| Arc::new(RuleIndex::cache()), SieveDelivery::rule_cache),
             aliases: AliasRestrictions::default(),
             hits: outgoing.map(|outgoing| HitCounter::new(Arc::clone(&outgoing.tables))),
         })
@@ -157,7 +165,7 @@ pub(crate) async fn check_recipient(
         return Ok(());
     };
     if index.uses_canonical_address() {
-        let canonical = directory.canonical_address(&route.address).await;
+        let canonical = canonical_recipient(directory, &route.address).await;
         let canonical = canonical.map_err(defer)?;
         if canonical != route.address {
             state.canonical.insert(route.address.clone(), canonical);
@@ -169,7 +177,15 @@ pub(crate) async fn check_recipient(
     let rules = rules.unwrap_or_default();
     let reply = rules.first().copied().map(rule_rejection);
     shared.rules.record(rules);
-    reply.map_or(Ok(()), Err)
+    if let Some(reply) = reply {
+        return Err(reply);
+    }
+    // After the data, a full quarantine would defer the other recipients too.
+    let is_held = (state.destinations(route).into_iter()).any(|to| matcher.is_held_early(to));
+    if is_held && client.user.is_none() {
+        check_quarantine(shared, false).await?;
+    }
+    Ok(())
 }
 
 async fn alias_access(
@@ -182,6 +198,16 @@ async fn alias_access(
     let sender = client.alias_sender(&mail.reverse_path);
     let aliases = &shared.rules.aliases;
     let access = aliases.check(directory, recipient, sender).await?;
+    // Unlike a device, an MTA of the site has authenticated the senders of its own domains.
+    if matches!(access, AliasAccess::Denied(_))
+        && client.is_device
+        && let Some(entry) = shared.settings.client_by_address(client.ip)
+        && entry.preset == Some(ClientPreset::Mta)
+        && !entry.gateway()
+    {
+        let sender = AliasSender::Remote(&mail.reverse_path);
+        return aliases.check(directory, recipient, sender).await;
+    }
     // A bounce to an SRS address does not reach the catch-all that the directory finds for it.
     if let (AliasAccess::Denied(_), ReversePath::Null, Some(outgoing)) =
         (&access, &mail.reverse_path, &shared.outgoing)

@@ -23,26 +23,30 @@ pub(crate) mod deduplication_key;
 mod discards;
 mod held;
 mod homes;
+mod inbound_fallback;
 pub(crate) mod outgoing;
 mod preparation;
 mod replies;
+mod restrictions;
 mod rules;
 mod sender_account;
 mod sieve;
+mod suspension;
 
 use std::mem;
 
-use mailrook_smtp_proto::{SmtpReply, SmtpServiceKind};
+use mailrook_smtp_proto::{HelloName, SmtpReply, SmtpServiceKind};
 use mailrook_store_api::{
     OperationTracker, StoreError, TransmissionBegin,
     meta::LoginAccount,
     shard::{DeliveryAckConfirmation, EnqueueAckConfirmation},
 };
-use mailrook_types::{AccountId, Timestamp};
+use mailrook_types::{AccountId, ReversePath, Timestamp};
 
 pub(crate) use self::{
     copies::{CopyOutcomes, DeliveryPlan, send},
     discards::Discards,
+    held::check_quarantine,
     replies::reply_to_error,
 };
 use self::{
@@ -52,6 +56,7 @@ use self::{
     replies::stored_reply,
 };
 use crate::{
+    client_rights::ClientRights,
     direct_submission::DirectDelivery,
     guarded_filter::GuardedFilterSession,
     journal::{self, JournalEntry},
@@ -79,6 +84,7 @@ pub(crate) struct DeliveryReplies {
 }
 
 /// Session and client that a message belongs to.
+#[derive(Clone)]
 pub(crate) struct DeliveryContext<'a> {
     pub(crate) shared: &'a SmtpServerState,
     /// Authenticated user.
@@ -86,6 +92,11 @@ pub(crate) struct DeliveryContext<'a> {
     /// Relay permission that replaces authentication. `user` is then its pseudo account, which has
     /// no mailbox.
     pub(crate) permission: Option<&'a RelayPermission>,
+    /// Rights of the client. If there is no `user`, the message is outside them.
+    pub(crate) rights: Option<&'a ClientRights>,
+    /// Permission of a local program, even if the message is outside it.
+    pub(crate) program: Option<&'a RelayPermission>,
+    pub(crate) hello: Option<&'a HelloName>,
     /// Start time of the transmission.
     pub(crate) begun: TransmissionBegin,
     /// Parameters of a direct submission, whose user authenticated outside SMTP.
@@ -109,10 +120,18 @@ impl<'a> DeliveryContext<'a> {
 
     /// True if the client may send to remote recipients.
     pub(crate) fn may_relay(&self) -> bool {
-        self.user.is_some()
-            && self
-                .permission
-                .is_none_or(|permission| permission.may_relay)
+        self.user.is_some() && self.rights.is_none_or(|rights| rights.may_relay)
+    }
+
+    /// True if the message is submitted, and its sender is the client's own.
+    pub(crate) fn vouches_for(&self, sender: &ReversePath) -> bool {
+        let is_foreign = |rights: &ClientRights| rights.is_foreign(sender, self.logged_in());
+        self.user.is_some() && !self.rights.is_some_and(is_foreign)
+    }
+
+    /// True if this server is the first to handle the message, and so completes its header.
+    pub(crate) fn is_first_hop(&self) -> bool {
+        self.user.is_some() || self.program.is_some()
     }
 
     /// Earliest time at which the message may be delivered.
@@ -166,6 +185,19 @@ async fn try_deliver(
     let named = transaction.recipients.len();
     policy::srs_probe::check_message(&transaction.recipients)?;
     let (octets, memory) = take_body(shared, transaction.body.take()).await?;
+    let inbound = match context.user {
+        Some(_) => {
+            Box::pin(inbound_fallback::apply(
+                context,
+                filter,
+                &mut transaction,
+                &octets,
+            ))
+            .await?
+        }
+        None => None,
+    };
+    let context = inbound.as_ref().unwrap_or(context);
     let entry = JournalEntry::capture(&transaction, &octets)?;
     let has_journals = entry.is_some();
     let mut discards = Discards::default();
@@ -179,13 +211,19 @@ async fn try_deliver(
             ..DeliveryReplies::replies_only(replies)
         });
     };
-    let looping = mem::take(&mut judged.looping);
+    let mut looping = mem::take(&mut judged.looping);
     let mut held = mem::take(&mut judged.held);
-    let mut prepared = prepare(context, judged, &mut discards).await?;
+    let mut prepared = prepare(context, judged, &mut held, &mut discards).await?;
     if let Some(hold) = &prepared.quarantine {
         held = held::hold_all(&prepared.rcpts, hold);
     }
-    Box::pin(held::check_room(context, &prepared, &held)).await?;
+    Box::pin(held::check_room(
+        context,
+        &mut prepared,
+        &held,
+        &mut looping,
+    ))
+    .await?;
 
     if let Some(direct) = context.direct {
         direct.pass_fence().await?;
@@ -230,6 +268,10 @@ async fn try_deliver(
         Ok(queued) => enqueued = enqueued.merge(queued),
         Err(error) => decision.refuse_queued(conditions, &reply_to_error(&error)),
     }
+    for (at, reply) in looping {
+        decision.replies[at] = reply;
+    }
+    decision.answer_for_added(&prepared.rcpts, named);
     let retried = decision.retried_recipients(&plan, &outcomes, enqueued.has_new_message);
     let mut acknowledged_queued = enqueued.confirmations;
     if decision.replies.iter().all(|reply| reply.code.is_failure()) {
@@ -265,11 +307,7 @@ async fn try_deliver(
     acknowledged.extend(report.copy);
     acknowledged_queued.extend(report.queued);
     let mut replies = decision.replies;
-    for (at, reply) in looping {
-        replies[at] = reply;
-    }
-    // The client expects no replies for recipients that a filter added. LMTP, which has
-    // per-recipient replies, runs no filter.
+    // The client expects no replies for recipients that a filter added.
     replies.truncate(named);
     if replies.iter().any(|reply| !reply.code.is_failure()) {
         discards.trace();

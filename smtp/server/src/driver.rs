@@ -8,6 +8,7 @@ mod connection;
 mod login;
 mod message;
 mod recipients;
+mod rights;
 mod session_trace;
 
 use std::{io, net::IpAddr, sync::Arc, time::Duration};
@@ -31,6 +32,7 @@ use tracing::{debug, info};
 
 use crate::{
     acknowledgements::{AcknowledgementTracker, ClosingSession},
+    client_rights::ClientRights,
     direct_submission::DirectDelivery,
     guarded_filter::GuardedFilterSession,
     input_buffer::InputBuffer,
@@ -118,7 +120,11 @@ pub(crate) struct SessionDriver {
     user: Option<Box<LoginAccount>>,
     /// Credentials of `user`, after AUTH.
     grant: Option<Box<LoginGrant>>,
-    /// Relay permission of a client that need not authenticate. `user` is its pseudo account.
+    /// Rights of the logged-in user from the client table, as of the last MAIL.
+    login_rights: Option<Box<ClientRights>>,
+    /// Relay permission of a client that need not authenticate.
+    client_permission: Option<Arc<RelayPermission>>,
+    /// The same, unless the current sender is outside it. `user` is its pseudo account.
     relay_permission: Option<Arc<RelayPermission>>,
     /// Parameters of a direct submission, whose user authenticated outside SMTP.
     direct: Option<DirectDelivery>,
@@ -164,9 +170,17 @@ impl SessionDriver {
             },
             hostname: shared.settings.hostname.clone(),
             session: registration.id().to_string(),
+            filtering: match (permission.as_deref(), endpoint.service) {
+                (None, SmtpServiceKind::Mx) => {
+                    shared.settings.inbound_filtering(connection.peer.ip())
+                }
+                (permission, _) => {
+                    ClientRights::submission_filtering(permission.map(|it| &it.rights))
+                }
+            },
         };
         SessionDriver {
-            filter: GuardedFilterSession::new(Arc::clone(&shared), &client),
+            filter: GuardedFilterSession::new(Arc::clone(&shared), client),
             shared,
             endpoint,
             stream: Some(connection.stream),
@@ -183,6 +197,8 @@ impl SessionDriver {
             user: permission
                 .as_ref()
                 .map(|permission| Box::new(permission.pseudo_account())),
+            login_rights: None,
+            client_permission: permission.clone(),
             relay_permission: permission,
             direct: None,
             transaction: None,
@@ -398,7 +414,7 @@ impl SessionDriver {
             self.endpoint.service,
             &name,
             &settings.hostname,
-            self.is_local_client() || self.relay_permission.is_some(),
+            self.is_local_client() || self.client_permission.is_some(),
         );
         let verdict = match verdict {
             Ok(()) => self.filter_hello(&name).await,
@@ -456,7 +472,8 @@ impl SessionDriver {
 
     /// Client address to which per-client rate limits apply; `None` if the client is exempt.
     fn rate_limited_address(&self) -> Option<IpAddr> {
-        self.endpoint.limiter.client_prefix(self.peer.ip())
+        let prefix = self.endpoint.limiter.client_prefix(self.peer.ip());
+        prefix.filter(|_| !self.filter.is_gateway())
     }
 
     fn ip(&self) -> Option<IpAddr> {

@@ -12,9 +12,9 @@ use std::{
 
 use futures::FutureExt;
 use mailrook_filter_api::{
-    DeliveryInstructions, EarlyTalk, FilterResult, FilterSession, HelloInfo, MessageVerdict,
-    ReceivedMessage, RecipientInfo, STATUS_FIELD, SenderAuthentication, SmtpConnectionInfo,
-    SmtpFilter,
+    ClientFiltering, DeliveryInstructions, EarlyTalk, FilterResult, FilterSession, HelloInfo,
+    MessageVerdict, ReceivedMessage, RecipientInfo, STATUS_FIELD, SenderAuthentication,
+    SmtpConnectionInfo, SmtpFilter,
 };
 use mailrook_mailauth::remove_fields;
 use mailrook_smtp_proto::{MailCommand, SmtpServiceKind};
@@ -28,10 +28,13 @@ use crate::{access_rules, metrics::count, server::SmtpServerState};
 /// Wrapper that keeps a filter session from blocking or crashing the connection.
 pub(crate) struct GuardedFilterSession {
     shared: Arc<SmtpServerState>,
+    client: SmtpConnectionInfo,
     /// Timeout for each filter call before the message data.
     step_timeout: Duration,
     /// Address of the client, if it delivers inbound mail.
     inbound_client: Option<IpAddr>,
+    /// True for a client that is trusted even while hooks check its mail.
+    is_trusted: bool,
     /// Filter state. The mutex is never contended; it lets the driver's `&self` cross threads,
     /// although a filter session is only `Send`.
     state: Mutex<State>,
@@ -60,19 +63,17 @@ impl GuardedFilterSession {
     /// Opens a filter session for the connection, if a filter is configured.
     pub(crate) fn new(
         shared: Arc<SmtpServerState>,
-        client: &SmtpConnectionInfo,
+        client: SmtpConnectionInfo,
     ) -> GuardedFilterSession {
-        let visit = |filter: &Arc<dyn SmtpFilter>| {
-            catch_unwind(AssertUnwindSafe(|| filter.open_session(client)))
-                .map_err(|_| FilterFailure::Panicked)
-        };
         let judged = client.service != SmtpServiceKind::Lmtp;
-        let visit = shared
-            .dependencies
-            .filter
-            .as_ref()
-            .filter(|_| judged)
-            .map(visit);
+        let visit = |filter: &Arc<dyn SmtpFilter>| {
+            let open = || match judged {
+                true => filter.open_session(&client),
+                false => filter.open_lmtp_session(&client),
+            };
+            catch_unwind(AssertUnwindSafe(open)).map_err(|_| FilterFailure::Panicked)
+        };
+        let visit = shared.dependencies.filter.as_ref().map(visit);
         let time_limit = shared.settings.timeouts.filter_step;
         let state = match judged {
             true => State::NoFilter,
@@ -83,7 +84,11 @@ impl GuardedFilterSession {
             shared,
             step_timeout: time_limit,
             inbound_client: client.ip.filter(|_| client.service == SmtpServiceKind::Mx),
+            is_trusted: !judged
+                || (client.service == SmtpServiceKind::Mx
+                    && client.filtering.senders_authenticated),
             state: Mutex::new(state),
+            client,
         };
         if let Some(visit) = visit.and_then(|visit| filter.take_result(visit)) {
             *filter.state.get_mut() = visit.map_or(State::Trusted, State::Active);
@@ -91,14 +96,44 @@ impl GuardedFilterSession {
         filter
     }
 
+    /// Switches between inbound and submitted mail, which one connection can alternate. A change
+    /// opens a new filter session and replays the greeting. After a rejection, the old session stays.
+    pub(crate) async fn switch_to(
+        &mut self,
+        service: SmtpServiceKind,
+        filtering: ClientFiltering,
+        hello: Option<HelloInfo<'_>>,
+    ) -> FilterResult {
+        if self.client.service == service && self.client.filtering == filtering {
+            return Ok(());
+        }
+        let client = SmtpConnectionInfo {
+            service,
+            filtering,
+            ..self.client.clone()
+        };
+        let mut next = GuardedFilterSession::new(Arc::clone(&self.shared), client);
+        next.on_connect().await?;
+        if let Some(hello) = hello {
+            next.on_hello(hello).await?;
+        }
+        *self = next;
+        Ok(())
+    }
+
     /// True if the filter is active for this connection.
     pub(crate) fn is_active(&mut self) -> bool {
         matches!(self.state.get_mut(), State::Active(_))
     }
 
-    /// True if the client is trusted, so its mail is not filtered.
+    /// True for a gateway, which carries the mail of all clients.
+    pub(crate) fn is_gateway(&self) -> bool {
+        self.client.filtering.is_gateway
+    }
+
+    /// True if the client is trusted.
     pub(crate) fn is_trusted(&self) -> bool {
-        matches!(*self.state.lock(), State::Trusted)
+        self.is_trusted || matches!(*self.state.lock(), State::Trusted)
     }
 
     /// Calls [`FilterSession::on_connect`]. Without a working filter, neither this step nor any
@@ -170,6 +205,19 @@ impl GuardedFilterSession {
         let asked = async { visit.is_sender_authorized().await };
         let said = run_guarded(self.step_timeout, asked).await;
         self.take_result(said).unwrap_or(false)
+    }
+
+    /// Calls [`FilterSession::original_client`].
+    pub(crate) fn original_client(
+        &mut self,
+        peer: Option<IpAddr>,
+        message: &[u8],
+    ) -> Option<IpAddr> {
+        let State::Active(visit) = self.state.get_mut() else {
+            return peer;
+        };
+        let found = catch_unwind(AssertUnwindSafe(|| visit.original_client(peer, message)));
+        self.take_result(found.map_err(|_| FilterFailure::Panicked))?
     }
 
     /// Filters a message, or accepts it with a marker header if the filter has failed.

@@ -36,7 +36,7 @@ mailrook_filter_api::counters! {
         /// Inbound messages that were not forwarded because they claim a local domain in `From`
         /// without authentication.
         spoofed_rejected,
-        /// Inbound messages rejected as spam because they would have been forwarded.
+        /// Inbound messages rejected or held as spam because they would have been forwarded.
         spam_not_forwarded,
         /// Forwarded messages without an ARC seal, because the keys could not be read.
         forwards_unsealed,

@@ -124,7 +124,7 @@ impl SmtpServer {
         let gate =
             gate.map(|outgoing| Arc::new(OutgoingQueue::new(outgoing, Arc::clone(directory))));
         SmtpServer(Arc::new(SmtpServerState {
-            rules: AccessRules::new(services.outgoing.as_ref()),
+            rules: AccessRules::new(services.outgoing.as_ref(), services.sieve.as_deref()),
             settings,
             dependencies: services,
             metrics: Arc::default(),
@@ -231,6 +231,20 @@ impl SmtpServer {
         self.run_permitted_session(endpoint, connection, permission)
     }
 
+    /// Returns the permission of a Unix user's programs: `defaults`, changed by the user's entry in
+    /// the client table.
+    pub fn program_permission(
+        &self,
+        uid: u32,
+        name: Option<&str>,
+        defaults: RelayPermission,
+    ) -> RelayPermission {
+        match self.0.settings.client_by_user(uid, name) {
+            Some(entry) => defaults.with_entry(entry),
+            None => defaults,
+        }
+    }
+
     /// Runs the session of a client that has a relay permission.
     pub fn run_permitted_session(
         &self,
@@ -291,14 +305,9 @@ impl SmtpServer {
         let client = connection.peer.ip()?;
         let is_balancer = endpoint.proxies.iter().any(|proxy| proxy.contains(client));
         let is_possible = endpoint.service != SmtpServiceKind::Lmtp && !is_balancer;
-        let mut permits = self
-            .0
-            .settings
-            .relay_permissions
-            .iter()
-            .filter(|_| is_possible);
-        let permission = permits.find(|permission| permission.matches_client(client))?;
-        Some(Arc::new(permission.clone()))
+        let settings = &self.0.settings;
+        let entry = settings.client_by_address(is_possible.then_some(client))?;
+        RelayPermission::for_network(entry, &settings.hostname).map(Arc::new)
     }
 
     fn session_config(&self, endpoint: &SmtpEndpoint) -> SmtpSessionConfig {

@@ -6,7 +6,7 @@ use mailrook_sieve_mail::{
     parse_mailbox, reject_notice, reject_reply_text, split_delivery_fields, vacation_period,
     vacation_reply,
 };
-use mailrook_types::{Address, ReversePath};
+use mailrook_types::{Address, RecipientDelimiters, ReversePath};
 
 use super::{account::AssumedAccount, report::Effect};
 
@@ -16,6 +16,17 @@ pub(super) fn describe(
     trigger: &Trigger<'_>,
     account: &AssumedAccount<'_>,
 ) -> Vec<Effect> {
+    let is_junk = |action: &Action| {
+        let ActionKind::Store(request) = &action.kind else {
+            return false;
+        };
+        let mailbox = store(request, account).mailbox;
+        mailbox.is_some_and(|name| name == "Junk" || name.starts_with("Junk/"))
+    };
+    let filed = Trigger {
+        is_spam: trigger.is_spam || actions.iter().any(is_junk),
+        ..*trigger
+    };
     let describe = |action: &Action| {
         let header = action.header.as_deref().unwrap_or(message.header());
         let content = || Some([header, message.body()].concat());
@@ -25,7 +36,7 @@ pub(super) fn describe(
                 ..store(request, account)
             },
             ActionKind::Redirect { address } => {
-                let obstacle = redirect_obstacle(address, trigger);
+                let obstacle = redirect_obstacle(address, trigger, account.delimiters);
                 Effect {
                     action: "redirect",
                     to: vec![address.clone()],
@@ -40,7 +51,7 @@ pub(super) fn describe(
                 let name = if *extended { "ereject" } else { "reject" };
                 reject(name, reason, trigger, account.recipient)
             }
-            ActionKind::Vacation(request) => vacation(request, trigger),
+            ActionKind::Vacation(request) => vacation(request, &filed),
             ActionKind::Notify(request) => {
                 with_author("notify", request.from.as_deref(), trigger, |trigger| {
                     notification(request, trigger)
@@ -84,21 +95,22 @@ fn reason_to_keep(effects: &[Effect], trigger: &Trigger<'_>) -> Option<&'static 
 }
 
 /// Returns the reason why a real delivery would skip a redirect, as a code and a description.
-fn redirect_obstacle(address: &str, trigger: &Trigger<'_>) -> Option<(&'static str, &'static str)> {
+fn redirect_obstacle(
+    address: &str,
+    trigger: &Trigger<'_>,
+    delimiters: RecipientDelimiters,
+) -> Option<(&'static str, &'static str)> {
     let Ok(target) = Address::parse_lenient(address) else {
         return Some(("invalid_address", "the address is invalid"));
     };
     // Delivery asks the directory, which also knows the account's aliases.
-    let mut user = target.clone();
-    if let Some((local, _)) = target.local.split_subaddress('+') {
-        user.local = local;
-    }
+    let users = delimiters.users(&target);
     let is_owner = |address: &Address| address.to_lowercase() == trigger.owner.to_lowercase();
     // A message saved from a mailbox begins with the fields of its own delivery.
     let (_, received) = split_delivery_fields(trigger.message);
     if trigger.is_spam {
         Some(("spam", "spam is not forwarded"))
-    } else if is_owner(&target) || is_owner(&user) {
+    } else if is_owner(&target) || users.iter().any(is_owner) {
         Some(("loop", "mail loop: the target is the account itself"))
     } else if is_redirect_loop(received, trigger.owner, &target) {
         Some(("loop", "mail loop, according to Delivered-To"))

@@ -5,19 +5,21 @@ use bytes::Bytes;
 use mailrook_sieve::{Action, Notify, Vacation};
 use mailrook_sieve_mail::{
     GeneratedMail, ScriptFailure, SenderTrust, Trigger, check_vacation, header_recipients,
-    notification, parse_mailbox, reject_notice, vacation_key, vacation_period, vacation_reply,
+    notification, parse_mailbox, reject_notice, split_delivery_fields, vacation_key,
+    vacation_period, vacation_reply,
 };
 use mailrook_store_api::{
-    StoreError,
+    StoreError, batch_jobs,
     meta::RecipientResolution,
     shard::{
-        Custody, QueuedDsnNotify, QueuedEnvelope, QueuedMessageOrigin, QueuedRecipient,
-        SenderStatus, TrackingId, TransportRequirements,
+        Custody, HoldOwner, HoldReason, JobHold, MessageProvenance, QueuedDsnNotify,
+        QueuedEnvelope, QueuedMessageOrigin, QueuedRecipient, SenderStatus, SieveMail, TrackingId,
+        TransportRequirements,
     },
 };
-use mailrook_types::{Address, ReversePath};
+use mailrook_types::{Address, ReversePath, SpecialUse};
 
-use super::{Planner, event::Event};
+use super::{Planner, event::Event, targets::Target};
 use crate::delivery::Attempt;
 
 /// Maximum header recipients that are checked for being aliases of the account. The envelope
@@ -67,6 +69,10 @@ impl Planner<'_> {
         let trigger = parts.trigger(&attempt);
         match check_vacation(vacation, &trigger) {
             Ok(to) => {
+                if let Some(why) = Box::pin(self.reply_obstacle(to, &parts.header)).await? {
+                    self.plan.events.push(Event::NotReplied(why));
+                    return Ok(());
+                }
                 if let Err(why) = self.reserve_recipients(action, 1) {
                     self.fail(action, &why);
                     self.plan.events.push(Event::NotReplied(why));
@@ -82,6 +88,41 @@ impl Planner<'_> {
             Err(why) => self.plan.events.push(Event::NotReplied(why.to_string())),
         }
         Ok(())
+    }
+
+    /// Returns the reason why a vacation reply that is due must not be sent.
+    async fn reply_obstacle(
+        &self,
+        to: &Address,
+        header: &[u8],
+    ) -> Result<Option<String>, StoreError> {
+        if self.ends_in_junk().await? {
+            return Ok(Some("the message is filed as spam".to_owned()));
+        }
+        self.address_block(to, header).await
+    }
+
+    /// True if the plan stores a copy in or below the account's Junk mailbox.
+    async fn ends_in_junk(&self) -> Result<bool, StoreError> {
+        let copy = self.attempt.copy;
+        let mut names = Vec::new();
+        for filing in &self.plan.actions.filings {
+            if filing.special_use == Some(SpecialUse::Junk) {
+                return Ok(true);
+            }
+            names.extend(filing.mailbox.as_ref().or(copy.mailbox.as_ref()));
+        }
+        if names.is_empty() {
+            return Ok(false);
+        }
+        let mailstore = &self.attempt.service.dependencies.mailstore;
+        let list = mailstore.mailboxes(copy.account).await?;
+        let mut mailboxes = list.into_iter().flat_map(|list| list.mailboxes);
+        let junk = mailboxes.find(|mailbox| mailbox.special_use == Some(SpecialUse::Junk));
+        Ok(names.into_iter().any(|name| match &junk {
+            Some(junk) => *name == junk.name || name.is_below(&junk.name),
+            None => name.as_str() == "Junk",
+        }))
     }
 
     pub(super) async fn notify(
@@ -106,7 +147,8 @@ impl Planner<'_> {
             return Ok(());
         }
         for to in &mail.recipients {
-            if let Some(why) = self.site_refusal(action, to).await? {
+            let blocked = Box::pin(self.address_block(to, &parts.header)).await?;
+            if let Some(why) = self.site_refusal(action, to).await?.or(blocked) {
                 self.fail(action, &why);
                 self.plan.events.push(Event::NotNotified(why));
                 return Ok(());
@@ -123,7 +165,7 @@ impl Planner<'_> {
     }
 
     /// Rejects a message that has been accepted. Only a verified sender is notified
-    /// (RFC 5429 §2.1).
+    /// (RFC 5429 §2.1); without a notice, the message stays in custody.
     pub(super) async fn reject_late(
         &mut self,
         action: &Action,
@@ -140,9 +182,48 @@ impl Planner<'_> {
                 self.send(action, notice, "r").await?;
                 "the sender is notified".to_owned()
             }
-            Err(why) => format!("without a notice: {why}"),
+            Err(why) => {
+                self.hold_rejected(&why).await?;
+                format!("without a notice: {why}")
+            }
         };
         self.plan.events.push(Event::Rejected(Some(note)));
+        Ok(())
+    }
+
+    /// Holds a rejected message as undeliverable, unless it is the site's own automatic mail.
+    async fn hold_rejected(&mut self, why: &str) -> Result<(), StoreError> {
+        let attempt = self.attempt;
+        if attempt.mail.custody.generated_by.is_some() || !attempt.has_custody().await? {
+            return Ok(());
+        }
+        let provenance = MessageProvenance {
+            is_junk: attempt.recipient.is_junk,
+            ..attempt.mail.provenance
+        };
+        let mut envelope = self.local_envelope(provenance, false);
+        envelope.prefix = split_delivery_fields(&attempt.copy.prefix).1.to_vec();
+        envelope.custody.is_journal_due = false;
+        let mut jobs = batch_jobs(self.recipients([Target {
+            address: attempt.recipient.owner.clone(),
+            account: Some(attempt.copy.account),
+        }]))
+        .concat();
+        let detail = format!("rejected by a Sieve script, without a notice: {why}");
+        for job in &mut jobs {
+            job.hold = Some(JobHold {
+                reason: HoldReason::Undeliverable,
+                owner: HoldOwner::Site,
+                detail: detail.clone(),
+                since: attempt.now,
+            });
+        }
+        self.plan.actions.outgoing.push(SieveMail {
+            envelope,
+            jobs,
+            body: None,
+        });
+        self.plan.hold_detail = Some(detail);
         Ok(())
     }
 

@@ -97,7 +97,14 @@ impl Planner<'_> {
                     let event = Event::RedirectedBefore(redirect.target);
                     self.plan.events.push(event);
                 }
-                Ok(redirect) => {
+                Ok(mut redirect) => {
+                    if let Some(why) = self.remove_blocked(&mut redirect, &original).await? {
+                        self.refuse(action, address, Refusal::Fault(why));
+                        is_complete = false;
+                        if redirect.local.is_empty() && redirect.remote.is_empty() {
+                            continue;
+                        }
+                    }
                     if let Err(why) = self.reserve_recipients(action, redirect.remote.len()) {
                         self.refuse(action, address, Refusal::Fault(why));
                         is_complete = false;
@@ -124,6 +131,22 @@ impl Planner<'_> {
             is_complete &= self.redirect_group(group, &original).await?;
         }
         Ok(is_complete)
+    }
+
+    /// Removes the remote targets that enforced rules block, and returns the reason for one.
+    async fn remove_blocked(
+        &self,
+        redirect: &mut Redirect<'_>,
+        header: &[u8],
+    ) -> Result<Option<String>, StoreError> {
+        let mut reason = None;
+        for target in std::mem::take(&mut redirect.remote) {
+            match self.remote_block(&target, header).await? {
+                None => redirect.remote.push(target),
+                blocked => reason = blocked,
+            }
+        }
+        Ok(reason)
     }
 
     /// True if a redirect could fail without causing a bounce.
@@ -215,7 +238,11 @@ impl Planner<'_> {
                     return Ok(Err(Refusal::Expected("mail loop")));
                 } else {
                     // Expanded here, so that the account is left out and remote members are checked.
-                    (Target::members(None, accounts, external), elsewhere)
+                    let delimiters = attempt.delimiters_for(&accounts).await?;
+                    (
+                        Target::members(None, accounts, external, delimiters),
+                        elsewhere,
+                    )
                 }
             }
             RecipientResolution::NoSuchUser => {
@@ -428,6 +455,7 @@ impl Planner<'_> {
                 None => attempt.text.read_whole().await?,
             },
             authentication: (results.filter(|_| !content.is_author_edited)).unwrap_or(&summary),
+            is_author_verified: content.provenance.is_author_verified,
             is_submitted: content.provenance.sender == SenderStatus::Submitted,
             now: attempt.now,
         };

@@ -132,11 +132,11 @@ async fn reject_refuses_or_notifies_only_a_verified_sender() {
         assert_eq!(rig.deliver(&node, &in_dialogue).await, refusal);
     }
     rig.deliver(&node, &mail(2)).await;
-    assert_eq!(rig.queued().await.len(), 0);
+    assert_eq!(rig.queued().await, [A], "held as undeliverable");
     let mut verified = mail(3);
     verified.provenance.sender = SenderStatus::Verified;
     rig.deliver(&node, &verified).await;
-    assert_eq!(rig.queued().await, [SENDER]);
+    assert_eq!(rig.queued().await, [A, SENDER]);
     assert_eq!(rig.count(A, "INBOX").await, 0);
 }
 
@@ -445,4 +445,24 @@ async fn include_is_heavy_only_if_it_reads_a_large_body() {
         assert_eq!(rig.count(A, "Archive").await, 1, "{test}");
         assert_eq!(node.metrics().heavy_runs.load(Relaxed) > 0, is_heavy);
     }
+}
+
+#[tokio::test]
+async fn subaddress_tests_use_the_recipient_delimiter_and_spare_the_accounts_name() {
+    let (rig, user) = (Rig::new().await, "a-b@example.test");
+    rig.add_account(user).await;
+    let (name, value) = ("recipient-delimiters".to_owned(), Some(b"-".to_vec()));
+    AccountDirectory::command(&rig.cluster, MetaCommand::PutSetting { name, value })
+        .await
+        .unwrap();
+    let script = r#"require ["envelope", "subaddress"];
+        if allof(envelope :detail "to" "news", not envelope :user "to" "a") { fileinto "Archive"; }"#;
+    rig.script(user, script).await;
+    let detailed = Mail {
+        to: vec![user],
+        other_envelope_to: vec![address("a-b-news@example.test")],
+        ..mail(1)
+    };
+    rig.deliver(&rig.node(), &detailed).await;
+    assert_eq!(rig.count(user, "Archive").await, 1);
 }

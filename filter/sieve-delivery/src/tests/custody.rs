@@ -175,7 +175,11 @@ async fn trace_says_where_the_copy_went() {
         ("keep;", "stored: in INBOX"),
         (r#"fileinto "Archive";"#, "stored: in Archive"),
         (r#"vacation "away"; discard;"#, dropped),
-        (r#"reject "no";"#, dropped),
+        (
+            r#"reject "no";"#,
+            "held: undeliverable: rejected by a Sieve script, without a notice: the sender's \
+             address is not verified, so a notice could be backscatter",
+        ),
         (
             r#"redirect "x@remote.test"; redirect "b@example.test";"#,
             "forwarded: b@example.test, x@remote.test",

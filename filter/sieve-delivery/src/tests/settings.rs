@@ -24,7 +24,8 @@ async fn away(script: &str, keep_copy: bool) -> Rig {
 async fn discarded_or_rejected_mail_is_neither_answered_nor_forwarded() {
     for (script, sent) in [
         ("discard; stop;", &[][..]),
-        (r#"reject "no";"#, &[]),
+        // The account's own copy is held, because the sender gets no notice.
+        (r#"reject "no";"#, &[A]),
         // The script's own actions stand, even where they repeat those of the settings.
         (r#"redirect "x@remote.test"; discard;"#, &[TARGET]),
         (r#"vacation "unread"; discard;"#, &[SENDER]),
@@ -66,5 +67,19 @@ async fn all_other_mail_is_answered_once_and_forwarded() {
             assert_eq!(rig.queued().await, [SENDER, TARGET], "{script}");
             assert_eq!(rig.count(A, "INBOX").await, count, "{script}");
         }
+    }
+}
+
+#[tokio::test]
+async fn mail_filed_into_junk_gets_no_vacation_reply() {
+    for (script, replies) in [
+        (r#"fileinto "Junk";"#, 0),
+        (r#"vacation "away"; fileinto :create "Junk/Tagged";"#, 0),
+        (r#"fileinto :specialuse "\\Junk" "Spam";"#, 0),
+        (r#"fileinto "Archive";"#, 1),
+    ] {
+        let rig = away(script, true).await;
+        rig.deliver(&rig.node(), &mail(1)).await;
+        assert_eq!(rig.queued_for(SENDER).await.len(), replies, "{script}");
     }
 }

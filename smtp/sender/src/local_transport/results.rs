@@ -2,7 +2,7 @@
 
 use mailrook_store_api::{
     StoreError,
-    shard::{CommandRefusal, DeliveryOutcome},
+    shard::{CommandRefusal, DeliveryOutcome, SieveDeliveryRefusal},
 };
 
 use crate::{DeliveryDiagnostic, DeliveryResult};
@@ -34,6 +34,16 @@ pub(super) fn to_delivery_result(outcome: Result<DeliveryOutcome, StoreError>) -
         // The account is being moved, created or removed; the next attempt sees the outcome.
         Ok(DeliveryOutcome::Refused(other)) => deferred_result("4.3.0", &other.to_string()),
         Err(error) => store_error_result(&error),
+    }
+}
+
+/// Like [`to_delivery_result`], for an account's forward, which the target's script may reject.
+pub(super) fn to_forward_result(outcome: Result<DeliveryOutcome, StoreError>) -> DeliveryResult {
+    match outcome {
+        Ok(DeliveryOutcome::Refused(CommandRefusal::SieveDelivery(
+            SieveDeliveryRefusal::Rejected(reason),
+        ))) => refused_result("5.7.1", &reason),
+        other => to_delivery_result(other),
     }
 }
 

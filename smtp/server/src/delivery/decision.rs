@@ -130,6 +130,21 @@ impl DeliveryDecision {
         self.unify_replies(conditions);
     }
 
+    /// Passes on the failure of a recipient that a hook added, which gets no LMTP reply. A deferral
+    /// goes to all `named` recipients, and a rejection to those that the hook removed.
+    pub(crate) fn answer_for_added(&mut self, rcpts: &[AcceptedRecipient], named: usize) {
+        let (replies, added) = self.replies.split_at_mut(named);
+        for failure in added.iter().filter(|reply| reply.code.is_failure()) {
+            for (reply, rcpt) in replies.iter_mut().zip(rcpts) {
+                if failure.code.is_temporary()
+                    || (!reply.code.is_failure() && rcpt.resolved.delivery_count() == 0)
+                {
+                    reply.clone_from(failure);
+                }
+            }
+        }
+    }
+
     /// Makes the replies the same for all recipients, unless the protocol is LMTP.
     fn unify_replies(&mut self, conditions: DeliveryConditions<'_>) {
         if conditions.service != SmtpServiceKind::Lmtp {

@@ -6,7 +6,7 @@ use std::{
 };
 
 use mailrook_sender::{is_quarantine_full, is_quarantine_full_for_users};
-use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
+use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply, SmtpServiceKind};
 use mailrook_store_api::shard::{HoldOwner, HoldReason, JobHold};
 use mailrook_types::Address;
 
@@ -14,7 +14,7 @@ use super::{
     DeliveryContext, DeliveryPlan, decision::QueuedPart, outgoing, preparation::PreparedDelivery,
     reply_to_error, rules::deferral,
 };
-use crate::{outgoing::Enqueued, transaction::AcceptedRecipient};
+use crate::{outgoing::Enqueued, server::SmtpServerState, transaction::AcceptedRecipient};
 
 /// Holds of accounts and remote addresses, each keyed with the index of its recipient.
 pub(super) type HeldDestinations = HashMap<(usize, Address), JobHold>;
@@ -43,26 +43,47 @@ pub(super) fn hold_all(rcpts: &[AcceptedRecipient], hold: &JobHold) -> HeldDesti
     held
 }
 
-/// Defers the whole message if the quarantine has no room for its held copies. This comes before
-/// any delivery, which the client's retries would repeat.
+/// Defers the message if the quarantine has no room for its held copies. With LMTP, only their
+/// recipients are excluded and added to `refused`. This comes before any delivery, which the
+/// client's retries would repeat.
 pub(super) async fn check_room(
     context: &DeliveryContext<'_>,
-    prepared: &PreparedDelivery,
+    prepared: &mut PreparedDelivery,
     held: &HeldDestinations,
+    refused: &mut Vec<(usize, SmtpReply)>,
 ) -> Result<(), SmtpReply> {
     let holds_a_copy = !held.is_empty() && !group_by_hold(&prepared.rcpts, held).is_empty();
     if !holds_a_copy && prepared.quarantine.is_none() {
         return Ok(());
     }
-    if context.shared.outgoing.is_none() {
+    match check_quarantine(context.shared, context.logged_in().is_some()).await {
+        Err(reply)
+            if context.trace.service == SmtpServiceKind::Lmtp && prepared.quarantine.is_none() =>
+        {
+            for (at, _) in held.keys() {
+                prepared.rcpts[*at].exclude();
+                refused.push((*at, reply.clone()));
+            }
+            Ok(())
+        }
+        checked => checked,
+    }
+}
+
+/// Checks that the quarantine has room for a message.
+pub(crate) async fn check_quarantine(
+    shared: &SmtpServerState,
+    is_logged_in: bool,
+) -> Result<(), SmtpReply> {
+    if shared.outgoing.is_none() {
         return Err(deferral(
             "the message must be held, but this server has no queue",
         ));
     }
-    let directory = &*context.shared.dependencies.directory;
-    let is_full = match context.logged_in() {
-        Some(_) => is_quarantine_full_for_users(directory).await,
-        None => is_quarantine_full(directory).await,
+    let directory = &*shared.dependencies.directory;
+    let is_full = match is_logged_in {
+        true => is_quarantine_full_for_users(directory).await,
+        false => is_quarantine_full(directory).await,
     };
     if !is_full.map_err(|error| reply_to_error(&error))? {
         return Ok(());

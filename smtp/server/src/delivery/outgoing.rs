@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use mailrook_filter_api::{DeliveryInstructions, SenderAuthentication};
+use mailrook_filter_api::SenderAuthentication;
 use mailrook_smtp_proto::{EnhancedCode, MailCommand, ReplyCode, SmtpReply, SmtpServiceKind};
 use mailrook_store_api::{
     MailboxRecipient, StoreError, Transmission, meta::LocalRecipient, shard::JobHold,
 };
-use mailrook_types::{Address, Feature, LocalPart};
+use mailrook_types::{Address, Feature, LocalPart, RecipientDelimiters};
 use tokio::time::timeout;
 
 use super::{
@@ -18,7 +18,7 @@ use crate::{
     metrics::count,
     outgoing::{
         DeferredCopy, Enqueued, ForwardReversePaths, MessageEnqueuer, MessageSigners,
-        OutgoingMessageBuilder, OutgoingRecipient, ReversePathSelector, forwarding_domains,
+        OutgoingMessageBuilder, OutgoingRecipient, ReversePathSelector,
     },
     policy::{self, recipient::RemoteDelivery},
     transaction::AcceptedRecipient,
@@ -27,8 +27,8 @@ use crate::{
 /// Timeout for reading the cluster's feature level.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Separator of a subaddress, as in the directory: `user+mailbox`.
-pub(crate) const SUBADDRESS_SEPARATOR: char = '+';
+/// Separator of `user+mailbox` that the queue understands with any recipient delimiters.
+const SUBADDRESS_SEPARATOR: char = '+';
 
 /// Removes recipients whose address has already forwarded this message, and returns their replies.
 /// If one reply covers all recipients, that reply is returned as the error.
@@ -58,23 +58,6 @@ pub(crate) fn exclude_looping(
         }
     }
     Ok(looping)
-}
-
-/// Rejects a message if a recipient forwards and the filter does not allow forwarding. SMTP has one
-/// reply for all recipients, so none of them gets the message; the client can resend it to the rest
-/// separately. LMTP runs no filter.
-pub(crate) fn check_forwarding_allowed(
-    context: &DeliveryContext<'_>,
-    instructions: &DeliveryInstructions,
-    rcpts: &[AcceptedRecipient],
-) -> Result<(), SmtpReply> {
-    match &instructions.forwarding_refusal {
-        Some(refused) if forwarding_domains(rcpts).next().is_some() => {
-            count(&context.shared.metrics.spam_not_forwarded);
-            Err(refused.clone())
-        }
-        _ => Ok(()),
-    }
 }
 
 /// Finds the reverse paths and signers for an outbound message. `octets` is the message as it will
@@ -179,7 +162,7 @@ pub(super) async fn enqueue(
             let account = accounts.find(|account| account.account == copy.account)?;
             Some(DeferredCopy {
                 account: copy.account,
-                address: account_address(account, copy),
+                address: account_address(account, copy, &rcpt.resolved.address),
                 is_junk: copy.instead_of.is_some(),
             })
         });
@@ -208,9 +191,22 @@ async fn has_sieve(context: &DeliveryContext<'_>) -> bool {
 
 /// Address that resolves to this account and, if a subaddress can express it, to the copy's target
 /// mailbox.
-fn account_address(account: &LocalRecipient, copy: &MailboxRecipient) -> Address {
+fn account_address(account: &LocalRecipient, copy: &MailboxRecipient, named: &Address) -> Address {
     let address = &account.address;
     let user = address.local.as_str();
+    // Scripts must find the detail after the delimiter that the sender used.
+    if let (Some(detail), Some(mailbox)) = (&account.mailbox, &copy.mailbox)
+        && detail.as_str().eq_ignore_ascii_case(mailbox.as_str())
+        && named
+            .local
+            .delimiter_before(detail.as_str())
+            .is_some_and(|c| c != SUBADDRESS_SEPARATOR)
+        && RecipientDelimiters::ALL
+            .users(&named.to_lowercase())
+            .contains(&address.to_lowercase())
+    {
+        return named.clone();
+    }
     // Text after the first separator would be parsed as the mailbox name.
     let mailbox = copy
         .mailbox

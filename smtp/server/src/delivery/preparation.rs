@@ -1,18 +1,19 @@
 //! Steps before a delivery: the filter's verdict, its changes, the checks of a submitted message, and the signatures.
 
-use std::mem;
+use std::{mem, sync::Arc};
 
 use bytes::Bytes;
 use mailrook_filter_api::{
     DeliveryInstructions, MessageVerdict, ReceivedMessage, SenderAuthentication,
 };
+use mailrook_rules::RuleIndex;
 use mailrook_smtp_proto::{EnhancedCode, MailCommand, ReplyCode, RetParameter, SmtpReply};
 use mailrook_store_api::{
     StoreError,
     budget::Reservation,
     shard::{Custody, DeduplicationKey, JobHold, MessageProvenance, SenderTrust},
 };
-use mailrook_types::{AccountId, Feature};
+use mailrook_types::{AccountId, Feature, ReversePath};
 
 use super::{
     DeliveryContext, Discards,
@@ -20,8 +21,9 @@ use super::{
     deduplication_key::{has_message_id, random_key},
     held::{HeldDestinations, hook_hold},
     homes, outgoing,
+    restrictions::CopyRestrictions,
     rules::{AllowRules, MessageRules},
-    sender_account, sieve,
+    sender_account, sieve, suspension,
 };
 use crate::{
     envelope_changes::apply_envelope_changes,
@@ -30,7 +32,7 @@ use crate::{
     message_buffer::MessageBuffer,
     message_preparation::{self, DeliverableMessage},
     metrics::add,
-    outgoing::{ForwardReversePaths, MessageSigners, separate_body},
+    outgoing::{ForwardReversePaths, MessageSigners, SigningBasis, separate_body},
     policy,
     server::SmtpServerState,
     transaction::{AcceptedRecipient, MailTransaction},
@@ -46,6 +48,7 @@ pub(super) struct JudgedMessage {
     pub(super) looping: Vec<(usize, SmtpReply)>,
     /// Destinations that access rules put on hold.
     pub(super) held: HeldDestinations,
+    rule_index: Option<Arc<RuleIndex>>,
     instructions: DeliveryInstructions,
 }
 
@@ -111,7 +114,9 @@ pub(super) async fn judge(
     } = transaction;
     homes::follow_changes(context, homes_revision, &mut rcpts).await;
     let mut looping = outgoing::exclude_looping(&octets, &mut rcpts, trace.service)?;
-    let rules = MessageRules::new(context, &rules, &mail.reverse_path, &octets);
+    let rule_index = rules.index.clone();
+    let client = filter.original_client(trace.ip, &octets);
+    let rules = MessageRules::new(context, client, &rules, &mail.reverse_path, &octets);
     let allow_rules = rules.as_ref().map(|rules| AllowRules {
         rules,
         rcpts: &rcpts,
@@ -135,9 +140,11 @@ pub(super) async fn judge(
             return Ok(None);
         }
     };
-    if context.user.is_some() {
+    if context.vouches_for(&mail.reverse_path) {
         instructions.authentication = SenderAuthentication::Trusted;
         instructions.forwarding_refusal = None;
+    } else if context.is_first_hop() {
+        instructions.authentication = SenderAuthentication::NotChecked;
     }
     let held = match &rules {
         Some(rules) => rules.apply(
@@ -156,6 +163,7 @@ pub(super) async fn judge(
         memory,
         looping,
         held,
+        rule_index,
         instructions,
     }))
 }
@@ -165,6 +173,7 @@ pub(super) async fn judge(
 pub(super) async fn prepare(
     context: &DeliveryContext<'_>,
     judged: JudgedMessage,
+    held: &mut HeldDestinations,
     discards: &mut Discards,
 ) -> Result<PreparedDelivery, SmtpReply> {
     let JudgedMessage {
@@ -174,11 +183,13 @@ pub(super) async fn prepare(
         memory,
         looping: _,
         held: _,
+        rule_index,
         mut instructions,
     } = judged;
     // A retry carries the original sender, regardless of what a filter changed.
     let sender = mail.reverse_path.clone();
     let has_message_id = has_message_id(&octets);
+    let named = rcpts.len();
     apply_envelope_changes(
         context,
         &mut mail,
@@ -188,9 +199,18 @@ pub(super) async fn prepare(
         discards,
     )
     .await?;
+    let restrictions = CopyRestrictions {
+        context,
+        sender: &sender,
+        octets: &octets,
+        instructions: &instructions,
+        rules: rule_index.as_deref(),
+        named,
+    };
+    restrictions.stop_forwards(&mut rcpts, held, discards)?;
+    restrictions.hold_failing_members(&rcpts, held).await;
     discards.forget_reached(&rcpts);
-    outgoing::check_forwarding_allowed(context, &instructions, &rcpts)?;
-    let custody = Custody {
+    let mut custody = Custody {
         sender_trust: policy::sender_trust(
             &mail.reverse_path,
             &octets,
@@ -202,6 +222,9 @@ pub(super) async fn prepare(
         },
         ..Custody::default()
     };
+    if is_passed_on(context, &sender).await {
+        custody.sender_trust = SenderTrust::Unverified;
+    }
     let is_forged = is_probably_forged(context, &instructions, custody.sender_trust).await;
     limit_reports(
         &mut mail,
@@ -219,6 +242,8 @@ pub(super) async fn prepare(
     let missing = message_preparation::check_submitted_header(context, &mail, current).await?;
     let added_fields = [mem::take(&mut instructions.header_fields), missing].concat();
     let is_outgoing = has_remote_recipients(&rcpts);
+    suspension::check(context, &mail.reverse_path, current, is_outgoing).await?;
+    let basis = SigningBasis::of(context, &mail.reverse_path, current);
     let (reverse_paths, signers) = match is_outgoing {
         true => {
             let authentication = &instructions.authentication;
@@ -248,6 +273,7 @@ pub(super) async fn prepare(
         &mail.reverse_path,
         &instructions,
         message.is_binary,
+        basis,
     );
     Ok(PreparedDelivery {
         key,
@@ -289,6 +315,21 @@ pub(super) async fn take_body(
     policy::check_loop(&octets, &shared.settings.hostname)?;
     add(&shared.metrics.octets_received, octets.len() as u64);
     Ok((Bytes::from(octets), memory))
+}
+
+/// True if a client of this site passes on mail from a sender that nobody has authenticated, who
+/// must get no bounce. An MTA's senders in the hosted domains are taken for its users.
+async fn is_passed_on(context: &DeliveryContext<'_>, sender: &ReversePath) -> bool {
+    let ReversePath::Address(address) = sender else {
+        return false;
+    };
+    if let Some(program) = context.program {
+        return !program.is_sender_allowed(address);
+    }
+    let directory = &context.shared.dependencies.directory;
+    context.user.is_some()
+        && !context.vouches_for(sender)
+        && !matches!(directory.has_domain(&address.domain).await, Ok(true))
 }
 
 /// True if no host may send a DSN for the message: it is spam, or fails SPF.
@@ -335,13 +376,13 @@ fn limit_reports(
 
 /// Qualifies and rewrites addresses in the header, and separates the header from the body.
 /// `replacement` is the filter's version of the message. Returns `None` if nothing changed.
-fn fix_header(
+pub(super) fn fix_header(
     context: &DeliveryContext<'_>,
     octets: &Bytes,
     replacement: Option<Bytes>,
 ) -> Option<Bytes> {
     let mut changed = replacement;
-    if let Some(permission) = context.permission {
+    if let Some(permission) = context.permission.or(context.program) {
         let current = changed.as_ref().unwrap_or(octets);
         changed = header_addresses::qualify_addresses(current, permission).or(changed);
     }
@@ -351,11 +392,11 @@ fn fix_header(
         changed = header_addresses::rewrite_senders(current, rules).or(changed);
     }
     // Runs after the rewrite rules, which may refer to this machine's name.
-    if let Some(permission) = context.permission {
+    if let Some(permission) = context.permission.or(context.program) {
         let (current, settings) = (changed.as_ref().unwrap_or(octets), &context.shared.settings);
         changed =
             header_addresses::qualify_machine_names(current, permission, settings).or(changed);
     }
     let current = changed.as_ref().unwrap_or(octets);
-    separate_body(current, context.user.is_some()).or(changed)
+    separate_body(current, context.is_first_hop()).or(changed)
 }

@@ -5,7 +5,7 @@
 //! backscatter, and dropping a copy would lose mail silently. A rejected copy therefore goes to
 //! Junk, or is held if it has no mailbox in this cluster or is for a restricted alias.
 
-use std::{collections::HashSet, fmt};
+use std::{collections::HashSet, fmt, net::IpAddr};
 
 use mailrook_filter_api::{
     DeliveryInstructions, SenderAuthentication, SpamExemption, SpamExemptions,
@@ -22,7 +22,7 @@ use mailrook_types::{AccountId, Address, ReversePath, Timestamp};
 use super::{DeliveryContext, Discards, held::HeldDestinations};
 use crate::{
     access_rules::{RuleClient, TransactionRules, header_authors, rejection, rule_rejection},
-    policy::{has_dns_failure, sender_proof},
+    policy::{has_dns_failure, recipient::RemoteDelivery, sender_proof},
     transaction::AcceptedRecipient,
 };
 
@@ -45,6 +45,8 @@ struct Verdict<'a> {
     address: Address,
     /// The destination's account, if its mailbox is in this cluster.
     mailbox: Option<AccountId>,
+    /// True for a remote target of an alias.
+    is_forward: bool,
     cause: Option<Cause<'a>>,
 }
 
@@ -59,6 +61,7 @@ impl<'a> MessageRules<'a> {
     /// Prepares the access rules for a message; `None` if no rule or alias restriction can apply.
     pub(super) fn new(
         context: &DeliveryContext<'_>,
+        ip: Option<IpAddr>,
         state: &'a TransactionRules,
         sender: &ReversePath,
         message: &[u8],
@@ -69,7 +72,7 @@ impl<'a> MessageRules<'a> {
         let client = RuleClient {
             user: context.user,
             is_device: context.permission.is_some(),
-            ip: context.trace.ip,
+            ip,
         };
         let authors = header_authors(message);
         let matcher = state.index.as_deref().map(|index| {
@@ -93,7 +96,8 @@ impl<'a> MessageRules<'a> {
         refused: &mut Vec<(usize, SmtpReply)>,
         discards: &mut Discards,
     ) -> Result<HeldDestinations, SmtpReply> {
-        let (proof, is_inconclusive) = self.proof(context, &instructions.authentication);
+        let (mut proof, is_inconclusive) = self.proof(context, &instructions.authentication);
+        proof.envelope |= instructions.is_sender_vouched;
         let of_all = |proof: SenderProof| -> Vec<Vec<Verdict<'a>>> {
             let verdicts = rcpts.iter().map(|rcpt| self.verdicts(rcpt, proof));
             verdicts.collect()
@@ -144,6 +148,8 @@ impl<'a> MessageRules<'a> {
             Verdict {
                 address: to.address.clone(),
                 mailbox: to.account.filter(|_| at < route.targets.len()),
+                is_forward: matches!(route.remote, RemoteDelivery::Forwarded(_))
+                    && at >= route.targets.len() + route.external.len(),
                 cause: match unproven {
                     Some(alias) if !overrides => Some(Cause::Unproven(alias)),
                     _ => rule.map(Cause::Rule),
@@ -171,7 +177,7 @@ impl<'a> MessageRules<'a> {
             SenderAuthentication::Unavailable => (SenderProof::default(), true),
             // MAIL has checked a user's sender. A trusted gateway passes on forged ones too.
             SenderAuthentication::Trusted | SenderAuthentication::NotChecked => {
-                let (envelope, author) = (context.user.is_some(), false);
+                let (envelope, author) = (context.vouches_for(&self.sender), false);
                 (SenderProof { envelope, author }, false)
             }
         }
@@ -286,7 +292,7 @@ impl RulePlan {
             let is_by_rule = matches!(verdict.cause, Some(Cause::Rule(_)));
             match verdict.action().zip(verdict.cause) {
                 None | Some((Action::Allow, _)) => self.delivered.extend(verdict.mailbox),
-                Some((Action::Junk, _)) => self.junk.extend(verdict.mailbox),
+                Some((Action::Junk, _)) if !verdict.is_forward => self.junk.extend(verdict.mailbox),
                 Some((Action::Discard, cause)) => {
                     discards.add(address, cause.to_string());
                     discarded.insert(address);
@@ -295,7 +301,7 @@ impl RulePlan {
                     note_accepted_for_others(address, "goes to Junk");
                     self.junk.extend(verdict.mailbox);
                 }
-                Some((action @ (Action::Hold | Action::Reject), cause)) => {
+                Some((action @ (Action::Junk | Action::Hold | Action::Reject), cause)) => {
                     if action == Action::Reject {
                         note_accepted_for_others(address, "is held");
                     }

@@ -17,6 +17,7 @@ mod sending_counters;
 mod sieve_outbound;
 mod sign;
 mod signatures;
+mod withheld_signatures;
 
 use std::{sync::Arc, time::Duration};
 
@@ -41,9 +42,9 @@ pub(crate) use self::{
     },
     message_builder::{OutgoingMessageBuilder, transport_requirements},
     message_enqueuer::{DeferredCopy, MessageEnqueuer, OutgoingRecipient},
-    reverse_path::{ForwardReversePaths, ReversePathSelector, forwarding_domains},
+    reverse_path::{ForwardReversePaths, ReversePathSelector},
     sending_counters::SendingCounters,
-    signatures::{MessageSigners, SignatureFields},
+    signatures::{MessageSigners, SignatureFields, SigningBasis},
 };
 pub use self::{
     dkim_signing::DomainSigners,
@@ -51,6 +52,7 @@ pub use self::{
     sending_counters::SendingLimits,
     sieve_outbound::SieveOutbound,
     sign::{DomainSigner, SignerLookup},
+    withheld_signatures::withheld_signatures,
 };
 
 /// Maximum number of concurrent enqueue operations. A message to many forwarding addresses is

@@ -148,17 +148,26 @@ async fn failing_target_is_deferred_while_undeliverable_mail_is_over_its_limit()
         tokio::time::pause();
         tokio::time::advance(Duration::from_secs(6)).await;
         tokio::time::resume();
-        for (client, from, to) in [
-            (&mut mx, "a@client.test", AWAY),
-            (&mut own, USER, "x@elsewhere.test"),
-        ] {
-            let script = format!(
-                "C: MAIL FROM:<{from}>\nS: 250\nC: RCPT TO:<{to}>\nS: {reply}\n\
-                 C: RCPT TO:<{OTHER}>\nS: 250\nC: RSET\nS: 250"
-            );
-            client.talk(&script).await;
-        }
+        let script = format!(
+            "C: MAIL FROM:<{USER}>\nS: 250\nC: RCPT TO:<x@elsewhere.test>\nS: {reply}\n\
+             C: RCPT TO:<{OTHER}>\nS: 250\nC: RSET\nS: 250"
+        );
+        own.talk(&script).await;
+        // The alias's other member gets its mail in any case.
+        mx.message(AWAY, "text", "250").await;
     }
+    assert_eq!(rig.count(USER).await, 2);
+    let holds = rig
+        .queued()
+        .await
+        .into_iter()
+        .map(|job| Some(job.hold?.reason));
+    let expected = [
+        Some(HoldReason::Undeliverable),
+        Some(HoldReason::Rule),
+        None,
+    ];
+    assert_eq!(Vec::from_iter(holds), expected);
 }
 
 #[tokio::test]

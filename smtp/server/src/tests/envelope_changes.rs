@@ -171,9 +171,9 @@ async fn a_filter_opens_no_relay_and_its_mistakes_lose_nothing() {
 async fn junk_stays_here() {
     let rig = rig().await;
     let mut mx = client(&rig).await;
-    // The client named the forwarding address: nobody gets the message, and the client knows.
-    mx.message("away@example.test", "junk", "550 5.7.1 junk")
-        .await;
+    // The client named the forwarding address: the remote copy is held.
+    mx.message("away@example.test", "junk", "250").await;
+    assert!(rig.queued().await[0].hold.is_some());
     assert_eq!(rig.metric("spam_not_forwarded"), 1);
     // It did not: the others get it.
     mx.message(TWO, "junk\n+away@example.test", "250").await;
@@ -181,7 +181,7 @@ async fn junk_stays_here() {
     mx.message("away@example.test", "junk\n-away@example.test", "250")
         .await;
     let junk = (rig.mail(ONE, "Junk").await, rig.mail(TWO, "Junk").await);
-    assert_eq!((junk.0.len(), junk.1.len(), rig.jobs().await), (0, 1, 0));
+    assert_eq!((junk.0.len(), junk.1.len(), rig.jobs().await), (1, 1, 1));
     // Mail of users may be forwarded.
     user(&rig)
         .await
@@ -189,7 +189,7 @@ async fn junk_stays_here() {
             "C: MAIL FROM:<{ONE}>\nS: 250\nC: RCPT TO:<away@example.test>\nS: 250\nC: DATA\nS: 354\njunk\nC: .\nS: 250"
         ))
         .await;
-    assert_eq!(rig.jobs().await, 1);
+    assert!(rig.queued().await[1].hold.is_none());
 }
 
 /// The client was told that binary mail is accepted, and named no recipient on another system.

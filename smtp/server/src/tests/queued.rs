@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use mailrook_sender::{LocalTransport, QueueRunner, QueueRunnerSettings};
+use mailrook_sender::{LocalTransport, QueueRunner, QueueRunnerSettings, ReturnPaths};
 use mailrook_store_api::{
     MailQueue, StoreError, decompress_chunk,
     shard::{JobHold, QueuedDsnNotify, QueuedEnvelope, QueuedRecipient},
@@ -86,6 +86,11 @@ impl Rig {
 
     /// Starts a queue runner that delivers to local accounts.
     pub(crate) fn start_queue(&self) -> QueueRunner {
+        self.start_queue_with(None)
+    }
+
+    /// Like [`Self::start_queue`]. With `return_paths`, a failed forward returns to its owner.
+    pub(crate) fn start_queue_with(&self, return_paths: Option<Arc<ReturnPaths>>) -> QueueRunner {
         let store = Arc::new(self.twin.clone());
         let courier = LocalTransport::new(Arc::clone(&store) as _, Arc::clone(&store) as _);
         let courier = courier.with_sieve(super::sieve::sieve_delivery(&self.twin));
@@ -94,6 +99,7 @@ impl Rig {
         let (directory, queue) = (Arc::clone(&store), Arc::clone(&store));
         let journal = crate::QueuedMailJournal::new(directory, queue, None, hostname);
         settings.journal = Some(Arc::new(journal));
+        settings.return_paths = return_paths;
         QueueRunner::start(store, Arc::new(courier), StoreClientId(100), settings)
     }
 
@@ -121,6 +127,11 @@ impl Rig {
     /// Runs the queue until `held` jobs are on hold, and no others are left. Remote recipients fail.
     pub(crate) async fn run_queue_until_held(&self, held: u64) {
         let _runner = self.start_queue();
+        self.wait_until_held(held).await;
+    }
+
+    /// Waits until `held` jobs are on hold, and no others are left.
+    pub(crate) async fn wait_until_held(&self, held: u64) {
         let emptied = async {
             loop {
                 let summary = self.twin.summary(SHARD).await.unwrap();

@@ -393,8 +393,9 @@ async fn a_message_with_a_held_copy_is_not_refused_for_another() {
     // The other member of `staff` has no room for the message, and waits in the queue.
     mx.message("staff@example.test", &text, "250").await;
     assert_eq!((rig.jobs().await, held(&rig).await), (2, 1));
+    // The copy that the script rejects is held too.
     mx.message(BOTH, &text, "250").await;
-    assert_eq!(held(&rig).await, 2);
+    assert_eq!(held(&rig).await, 3);
 }
 
 #[tokio::test]
@@ -445,17 +446,85 @@ async fn recipient_and_domain_rules_apply_in_an_alias_domain() {
 #[tokio::test]
 async fn full_quarantine_defers_the_message_before_any_delivery() {
     let rig = Rig::open().await;
-    add(&rig, Some(USER2), Action::Hold, sender("@client.test")).await;
+    add(&rig, Some(USER2), Action::Hold, subject()).await;
     let mut mx = client(&rig, SmtpServiceKind::Mx).await;
-    mx.message(USER2, "first", "250").await;
+    mx.message(USER2, "Subject: first offer", "250").await;
     for (bytes_max, reply, copies, held) in [(1, "452", 0, 1), (1 << 30, "250", 1, 2)] {
         limit_quarantine(&rig, bytes_max).await;
-        mx.message(BOTH, "second", reply).await;
+        mx.message(BOTH, "Subject: second offer", reply).await;
         assert_eq!(
             (rig.count(USER1).await, rig.count(USER2).await),
             (copies, 0)
         );
         assert_eq!(rig.jobs().await, held);
+    }
+}
+
+#[tokio::test]
+async fn full_quarantine_defers_only_the_held_recipient_where_possible() {
+    let rig = Rig::open().await;
+    add(&rig, Some(USER2), Action::Hold, subject()).await;
+    let mut lmtp = client(&rig, SmtpServiceKind::Lmtp).await;
+    offer(&mut lmtp, "a@client.test", &[USER2], "250").await;
+    limit_quarantine(&rig, 1).await;
+    offer(&mut lmtp, "b@client.test", &[USER1, USER2], "250\nS: 452").await;
+    assert_eq!((rig.count(USER1).await, rig.jobs().await), (1, 1));
+    add(&rig, Some(USER2), Action::Hold, sender("@client.test")).await;
+    let mut mx = client(&rig, SmtpServiceKind::Mx).await;
+    rcpt(&mut mx, "a@client.test", USER2, "452").await;
+}
+
+#[tokio::test]
+async fn junk_rule_holds_the_remote_copy_of_an_alias() {
+    let rig = Rig::open().await;
+    add(&rig, None, Action::Junk, subject()).await;
+    let mut mx = client(&rig, SmtpServiceKind::Mx).await;
+    offer(&mut mx, "a@client.test", &[AWAY], "250").await;
+    assert_eq!((counts(&rig, USER1).await, held(&rig).await), ((0, 1), 1));
+}
+
+#[tokio::test]
+async fn enforced_rule_against_a_remote_recipient_covers_aliases_and_scripts() {
+    for (origin, action, jobs) in [
+        (Origin::Submitted, Action::Reject, 1),
+        (Origin::Submitted, Action::Discard, 0),
+        (Origin::Inbound, Action::Reject, 1),
+        (Origin::Any, Action::Hold, 1),
+    ] {
+        let rig = Rig::open().await;
+        let rule = Rule {
+            id: "block".to_owned(),
+            conditions: Conditions {
+                recipient: Some(MailboxPattern::parse("elsewhere.test").unwrap()),
+                origin,
+                ..Conditions::default()
+            },
+            action,
+            expires: None,
+            comment: None,
+            message: None,
+            created: Timestamp::now(),
+            enforced: true,
+        };
+        let changes = vec![policies::put(rule.key(PolicySubject::Site), &rule)];
+        policies::change(&rig.twin, changes).await.unwrap().unwrap();
+        script(
+            &rig,
+            USER2,
+            r#"redirect "y@elsewhere.test"; vacation "away";"#,
+        )
+        .await;
+        let mut mx = client(&rig, SmtpServiceKind::Mx).await;
+        mx.talk(&format!(
+            "C: MAIL FROM:<z@elsewhere.test>\nS: 250\nC: RCPT TO:<{AWAY}>\nS: 250\n\
+             C: RCPT TO:<{USER2}>\nS: 250\nC: DATA\nS: 354\nTo: {USER2}\nC: .\nS: 250"
+        ))
+        .await;
+        let queued = rig.queued().await;
+        assert_eq!(queued.len(), jobs, "{origin:?} {action}");
+        assert!(queued.iter().all(|job| job.hold.is_some()));
+        // The account keeps the message, and gets a notice.
+        assert_eq!((rig.count(USER1).await, rig.count(USER2).await), (1, 2));
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use mailrook_sender::ReturnPaths;
 use mailrook_sieve_delivery::{SieveDelivery, SieveDependencies};
 use mailrook_sieve_store::{ScriptRef, SieveConfig, SieveStore};
 use mailrook_smtp_proto::SmtpServiceKind::{self, Lmtp, Mx};
@@ -164,7 +165,28 @@ async fn reject_is_a_reply_where_it_concerns_one_account() {
     send(&mut lmtp, from, &["both@example.test"], header, &["250"]).await;
     send(&mut mx, from, &[USER1, USER2], header, &["250"]).await;
     assert_eq!((rig.count(USER1).await, rig.count(USER2).await), (0, 3));
-    assert_eq!(rig.jobs().await, 0, "no backscatter");
+    assert_eq!(rig.jobs().await, 2);
+    for job in rig.queued().await {
+        assert_eq!(job.to(), [USER1], "no backscatter");
+        assert!(job.hold.is_some());
+    }
+}
+
+#[tokio::test]
+async fn rejected_forward_returns_to_its_owner() {
+    let rig = Rig::open().await;
+    script(&rig, USER1, r#"redirect "user2@example.test";"#).await;
+    script(&rig, USER2, r#"reject "go away";"#).await;
+    client(&rig, Lmtp)
+        .await
+        .message(USER1, "Subject: x", "250")
+        .await;
+    let store = Arc::new(rig.twin.clone());
+    let _runner = rig.start_queue_with(Some(ReturnPaths::new(store.clone(), store)));
+    rig.wait_until_held(0).await;
+    let inbox = rig.mail(USER1, "INBOX").await;
+    assert_eq!((inbox.len(), rig.count(USER2).await), (2, 0));
+    assert!(inbox.iter().any(|(_, text)| text.contains("go away")));
 }
 
 #[tokio::test]
