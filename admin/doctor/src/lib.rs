@@ -33,6 +33,7 @@ mod relay;
 mod reports;
 mod scrub;
 mod site;
+mod smtp_clients;
 mod spam_filter;
 mod spf;
 #[cfg(test)]
@@ -56,6 +57,7 @@ pub use node::{CLOCK_OFF_MS, SEEDS_ADVICE, clock_off, problems};
 pub use old_copies::old_copy_advice;
 pub use published_records::check_records;
 pub use site::SiteFacts;
+pub use smtp_clients::withheld_signature;
 pub use spam_filter::BayesTraining;
 pub use upgrade::{UPGRADE_ADVICE, downgrade_window};
 pub use verdict::overview;
@@ -114,7 +116,8 @@ pub async fn examine_host(
     };
     let certificate = certificate::judge(site, Timestamp::now());
     let training = running.and_then(|running| running.training);
-    let filter = spam_filter::judge(&site.hostname, site.spam_filter.as_ref(), training);
+    let mut filter = spam_filter::judge(&site.hostname, site.spam_filter.as_ref(), training);
+    filter.extend_from_slice(&site.client_findings);
     let (own, out, names, ordered, lists) = futures::join!(
         own,
         out,

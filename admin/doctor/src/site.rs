@@ -7,6 +7,7 @@ use std::{
     sync::Arc,
 };
 
+use mailrook_admin_api::Finding;
 use mailrook_config::{Config, SpamFilterConfig};
 use mailrook_dns::{
     DnsName, Resolve,
@@ -17,7 +18,7 @@ use mailrook_routing::mta_sts::{HttpsPolicyFetcher, MtaStsPolicyFetcher};
 use mailrook_types::{Domain, NodeRole};
 use rustls::{RootCertStore, pki_types::CertificateDer};
 
-use super::{OrderedName, spam_filter};
+use super::{OrderedName, smtp_clients, spam_filter};
 
 /// Names, addresses and certificate of this mail server, as input to the checks.
 pub struct SiteFacts {
@@ -46,6 +47,8 @@ pub struct SiteFacts {
     pub reports_from: Option<Domain>,
     /// Settings of the built-in spam filter, if this node runs it.
     pub spam_filter: Option<SpamFilterConfig>,
+    /// Findings on the configured SMTP clients.
+    pub client_findings: Vec<Finding>,
     /// DNS resolver.
     pub dns: Arc<dyn Resolve>,
     /// Fetcher of MTA-STS policies.
@@ -172,6 +175,7 @@ impl SiteFacts {
             smart_host: config.outgoing.smart_host().map(ToString::to_string),
             reports_from: config.reports.from.as_ref().map(|from| from.domain.clone()),
             spam_filter: spam_filter::in_use(config),
+            client_findings: smtp_clients::judge(config),
             hostname,
             chain,
             is_chain_unknown: false,

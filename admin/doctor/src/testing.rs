@@ -55,6 +55,7 @@ impl Test {
             smart_host: None,
             reports_from: None,
             spam_filter: None,
+            client_findings: Vec::new(),
             chain: vec![leaf],
             is_chain_unknown: false,
             ordered_names: Vec::new(),

@@ -90,6 +90,10 @@ impl RequestHandler {
                     examine_host(&examined.site, Some(&running), try_out.as_ref()).await;
                 let hostname = &examined.site.hostname;
                 if has_directory {
+                    let withheld = mailrook_smtp_server::withheld_signatures(&*self.tables).await;
+                    for (account, domain) in withheld.unwrap_or_default() {
+                        findings.push(mailrook_doctor::withheld_signature(&account, &domain));
+                    }
                     let quotas = super::quota_summary(&*self.tables).await;
                     findings.extend(quotas.and_then(|quotas| quotas.finding(hostname)));
                     findings.extend(self.local_mail(hostname, examined.local_mail_to).await?);

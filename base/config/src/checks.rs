@@ -61,7 +61,10 @@ fn trusted_strangers(config: &Config) -> Vec<String> {
             ));
         }
     }
+    let clients = config.smtp_client.iter();
+    let clients = Vec::from_iter(clients.flat_map(|client| client.networks.iter().copied()));
     for (key, networks, effect) in [
+        ("smtp_client.networks", &clients, "act as a gateway"),
         (
             "filter.trusted",
             &config.filter.trusted,

@@ -10,11 +10,13 @@
 //! neither how a filter scores mail nor how the server delivers it, so the two do not depend on
 //! each other.
 
+mod client;
 mod counter;
 mod exemption;
 mod session;
 mod verdict;
 
+pub use client::ClientFiltering;
 pub use counter::{add, count};
 pub use exemption::{SpamExemption, SpamExemptions};
 pub use session::{

@@ -38,6 +38,8 @@ pub struct RemoteRedirect<'a> {
     pub authentication: &'a SenderAuthentication,
     /// True if a user or program of this site is the author, so that the message is signed.
     pub is_submitted: bool,
+    /// True if the submitter has a right to the author's domain. Otherwise the sender's domain signs.
+    pub is_author_verified: bool,
     /// Time of the delivery.
     pub now: Timestamp,
 }

@@ -54,7 +54,7 @@ impl RunningServer {
         }
         self.log.set_level(merged.log.level)?;
         let is_of_smtp = |name: &&String| {
-            ["smtp.", "submission.", "rewrite", "relay"]
+            ["smtp.", "smtp_client", "submission.", "rewrite", "relay"]
                 .iter()
                 .any(|of| name.starts_with(of))
         };
@@ -171,6 +171,7 @@ mod tests {
              [listen]\npop3 = []\n[smtp]\nhidden_extensions = ['DSN']\nmessage_size_max = \"1MB\"\nrecipients_max = 500\n\
              messages_per_connection_max = 5\nbare_newlines = \"normalise\"\nmemory_max = \"64MB\"\n[submission]\nauthors = \"any\"\n\
              messages_per_hour = 5\nrecipients_per_hour = 5\n[[rewrite]]\nfrom = \"@a.test\"\nto = \"@b.test\"\n\
+             [[smtp_client]]\npreset = 'gateway'\nnetworks = ['192.0.2.2']\n\
              [[relay]]\nnetworks = [\"192.0.2.1\"]\nsenders = [\"@a.test\"]\n\
              [web]\nmail_host = \"mail.test\"\nmta_sts = \"off\"\ndirectory_lookup = false\n[login]\ntrusted = []\n[log]\nlevel = \"debug\"\n\
              [backup]\nto = \"s3://b\"\nrecipients = [\"age1qqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqq\"]\n\
@@ -251,7 +252,7 @@ mod tests {
                 let full = match table.as_str() {
                     "" => name.to_owned(),
                     "tls.certificate" => continue,
-                    "rewrite" | "relay" => table.clone(),
+                    "rewrite" | "relay" | "smtp_client" => table.clone(),
                     table => format!("{table}.{name}"),
                 };
                 let restarts = table_restarts || comment.contains("(restart)");

@@ -1,11 +1,11 @@
 //! Assembles the settings of each server from the tables of the configuration.
 
-use mailrook_config::{Config, NetworkSetting, RelayConfig};
+use mailrook_config::{Config, NetworkSetting};
 use mailrook_imap_server::MailAccessSettings;
 use mailrook_net::IpNetwork;
 use mailrook_reports::ReportSettings;
-use mailrook_smtp_server::{RelayPermission, SendingLimits, SmtpServerSettings};
-use mailrook_types::{AddressPattern, Domain};
+use mailrook_smtp_server::SmtpServerSettings;
+use mailrook_types::Domain;
 
 /// Converts a list of networks.
 pub fn networks(list: &[NetworkSetting]) -> Vec<IpNetwork> {
@@ -13,15 +13,14 @@ pub fn networks(list: &[NetworkSetting]) -> Vec<IpNetwork> {
 }
 
 /// Builds the SMTP and LMTP settings from `[smtp]`, `[submission]`, `[local]`, `[[rewrite]]` and
-/// `[[relay]]`.
+/// the client table.
 pub fn smtp_server(config: &Config) -> SmtpServerSettings {
-    let relay = |relay| relay_permission(relay, &config.hostname);
     SmtpServerSettings {
         system_names: system_names(),
         smtp: config.smtp.clone(),
         submission: config.submission.clone(),
         rewrite_rules: config.rewrite.clone(),
-        relay_permissions: config.relay.iter().map(relay).collect(),
+        clients: config.smtp_clients(),
         local_mail_to: config.local.mail_to.clone(),
         ..SmtpServerSettings::new(config.hostname.clone())
     }
@@ -52,23 +51,6 @@ pub fn imap_server(config: &Config) -> MailAccessSettings {
     }
 }
 
-fn relay_permission(relay: &RelayConfig, hostname: &Domain) -> RelayPermission {
-    let networks = networks(&relay.networks);
-    let named: Vec<String> = networks.iter().map(IpNetwork::to_string).collect();
-    let domain = relay.senders.first().map(|sender| match sender {
-        AddressPattern::Address(address) => &address.domain,
-        AddressPattern::Domain(domain) | AddressPattern::Subdomains(domain) => domain,
-    });
-    RelayPermission {
-        name: format!("relay {}", named.join(" ")),
-        networks,
-        senders: relay.senders.clone(),
-        domain: domain.unwrap_or(hostname).clone(),
-        limits: SendingLimits::per_hour(relay.messages_per_hour, relay.recipients_per_hour),
-        may_relay: relay.allow_remote,
-    }
-}
-
 /// Builds the DMARC and TLS report settings from `[reports]`; `None` if no reports are sent.
 pub fn reports(config: &Config) -> Option<ReportSettings> {
     let reports = &config.reports;
@@ -91,17 +73,6 @@ mod tests {
             "hostname = \"m.test\"\n[[tls.certificate]]\nchain = \"a\"\nkey = \"b\"\n{tables}"
         );
         Config::parse(&text, Path::new("/etc/x.toml")).unwrap()
-    }
-
-    #[test]
-    fn relays_write_for_their_first_sender() {
-        let config = parse(
-            "[[relay]]\nnetworks = [\"10.0.0.0/8\"]\nsenders = [\"scan@a.test\"]\nrecipients_per_hour = 0\n",
-        );
-        let permission = &smtp_server(&config).relay_permissions[0];
-        assert_eq!(permission.name, "relay 10.0.0.0/8");
-        assert_eq!(permission.domain.as_str(), "a.test");
-        assert_eq!(permission.limits, SendingLimits::per_hour(100, 0));
     }
 
     #[test]

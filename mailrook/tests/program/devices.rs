@@ -97,11 +97,11 @@ fn rejected_sendmail_message_is_bounced_in_full_or_kept_in_the_spool() {
     let cases: [(&[&str], &str, &[&str]); 9] = [
         (
             &["-t"],
-            "From: visitor@far.example\nTo: root\n\nform text\n",
+            "From: visitor@far.example\nTo: x@far.test\n\nform text\n",
             &["message/rfc822", "\r\n\r\nform text\r\n"],
         ),
         (
-            &["-f", "visitor@far.example", "root"],
+            &["-f", "visitor@far.example", "x@far.test"],
             "forged text\n",
             &["553 5.7.1", "forged text"],
         ),
@@ -173,6 +173,25 @@ fn rejected_sendmail_message_is_bounced_in_full_or_kept_in_the_spool() {
         line.contains("command rejected") && line.contains("SIZE=") && line.contains("552 5.3.4")
     };
     assert!(log.lines().any(is_logged), "{log}");
+}
+
+#[test]
+fn sendmail_delivers_a_strangers_mail_to_local_recipients() {
+    let dev = Dev::start(&["--plaintext"], &[]);
+    let user = dev.info["accounts"][1]["user"].as_str().unwrap();
+    let (name, _) = user.split_once('@').unwrap();
+    let cases: [(&[&str], &str); 3] = [
+        (&["-t"], "contact form"),
+        (&["-f", "visitor@far.example", name], "fetchmail"),
+        (&["-N", "never", user, "x@far.test"], "partly remote"),
+    ];
+    for (arguments, text) in cases {
+        let message = format!("From: visitor@far.example\nTo: {user}\n\n{text}\n");
+        assert_eq!(sendmail(&dev, arguments, &message).0, 0);
+    }
+    let mail = inbox(&dev, 1, 3);
+    assert!(cases.iter().all(|(_, text)| mail.contains(text)), "{mail}");
+    assert!(!mail.contains("message/rfc822"), "{mail}");
 }
 
 #[test]

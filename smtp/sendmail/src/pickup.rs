@@ -28,7 +28,7 @@ use mailrook_net::{
 };
 use mailrook_pacing::Backoff;
 use mailrook_smtp_server::{
-    RelayPermission, SendingLimits, SmtpEndpoint, SmtpServer, SmtpServiceKind, local_domain,
+    RelayPermission, Right, SendingLimits, SmtpEndpoint, SmtpServer, SmtpServiceKind, local_domain,
     read_reply,
 };
 use mailrook_store_api::{AccountDirectory, meta::RecipientResolution};
@@ -315,7 +315,7 @@ impl SpoolPickup {
         {
             trace += &format!("Message-ID: <{name}@{hostname}>\r\n");
         }
-        let mut outcome = self.send(&permit, &mail, &trace).await;
+        let mut outcome = self.submit(&permit, &mail, &trace).await;
         let age = Timestamp::now().saturating_since(written);
         let is_expired = age.saturating_sub(Timestamp::unconfirmed_jump()) > EXPIRES_AFTER;
         if let (Err(why), true) = (&outcome, is_expired) {
@@ -401,17 +401,37 @@ impl SpoolPickup {
                 senders.push(AddressPattern::Domain(domain));
             }
         }
-        Ok(RelayPermission {
-            name: format!("uid {uid} at {}", self.hostname),
-            networks: Vec::new(),
-            senders,
-            domain,
-            limits: SendingLimits::per_hour(
-                self.local.messages_per_hour,
-                self.local.recipients_per_hour,
-            ),
-            may_relay: true,
-        })
+        let name = format!("uid {uid} at {}", self.hostname);
+        let limits =
+            SendingLimits::per_hour(self.local.messages_per_hour, self.local.recipients_per_hour);
+        let defaults = RelayPermission::for_program(name, senders, domain, limits);
+        // The lookup may ask a directory server.
+        let user = spawn_blocking(move || spool::user_name(uid)).await;
+        let user = user.map_err(|error| error.to_string())?;
+        Ok((self.front)().program_permission(uid, user.as_deref(), defaults))
+    }
+
+    /// Submits a program's message. If its author may not be relayed, SMTP refuses it for all
+    /// recipients, so it is submitted again for the local ones.
+    async fn submit(
+        &self,
+        permit: &Arc<RelayPermission>,
+        mail: &SpooledMail,
+        trace: &str,
+    ) -> Result<PickupOutcome, String> {
+        let why = match self.send(permit, mail, trace).await? {
+            PickupOutcome::Refused(why) if why.contains(Right::Authors.hint()) => why,
+            outcome => return Ok(outcome),
+        };
+        let local = Arc::new(permit.without_relaying());
+        let PickupOutcome::Taken(session, mut failures) = self.send(&local, mail, trace).await?
+        else {
+            return Ok(PickupOutcome::Refused(why));
+        };
+        for failure in &mut failures {
+            *failure = failure.replace(Right::Relay.hint(), Right::Authors.hint());
+        }
+        Ok(PickupOutcome::Taken(session, failures))
     }
 
     /// Submits a message to the SMTP server. Any returned error is a temporary failure.
@@ -510,10 +530,7 @@ impl SpoolPickup {
 /// bounce.
 fn may_notify(permit: &RelayPermission, sender: &str) -> bool {
     match Address::parse_lenient(sender) {
-        Ok(address) => permit
-            .senders
-            .iter()
-            .any(|allowed| allowed.matches(&address)),
+        Ok(address) => permit.is_sender_allowed(&address),
         Err(_) => !sender.is_empty() && !sender.contains('@'),
     }
 }

@@ -19,6 +19,8 @@
 mod access_rules;
 mod acknowledgements;
 mod auth;
+mod client_rights;
+mod client_table;
 mod client_usage_sync;
 mod delivery;
 mod direct_submission;
@@ -50,13 +52,14 @@ mod transaction;
 mod tests;
 
 pub use access_rules::header_authors;
+pub use client_rights::Right;
 pub use client_usage_sync::ClientUsageSync;
 pub use direct_submission::{DirectSubmission, SubmissionFence, SubmissionRefusal};
 pub use journal::{Journal, JournalDestination, QueuedMailJournal, is_journal_report};
 pub use metrics::SmtpServerMetrics;
 pub use outgoing::{
     DomainSigner, DomainSigners, OutgoingMailDependencies, SendingLimits, SieveOutbound,
-    SignerLookup, separate_body,
+    SignerLookup, separate_body, withheld_signatures,
 };
 pub use policy::local_domain;
 pub use relay_permission::RelayPermission;

@@ -4,13 +4,13 @@
 use std::{borrow::Cow, sync::Arc};
 
 use bytes::Bytes;
-use mailrook_config::AuthorPolicyConfig;
 use mailrook_mime::{has_long_line, requires_binary};
 use mailrook_smtp_proto::{BodyType, EnhancedCode, MailCommand, ReplyCode, SmtpReply};
 use mailrook_store_api::{PreparedMessage, StoreError};
 use mailrook_types::BlobHash;
 
 use crate::{
+    client_rights::Right,
     delivery::{DeliveryContext, reply_to_error},
     outgoing::{
         MessageSigners, MissingFields, SignatureFields, encode_body_parts, encode_header_text,
@@ -61,8 +61,27 @@ pub(crate) async fn check_submitted_header(
     mail: &MailCommand,
     octets: &[u8],
 ) -> Result<Vec<u8>, SmtpReply> {
-    let Some(user) = context.user else {
+    if !context.is_first_hop() {
         return Ok(Vec::new());
+    }
+    check_authors(context, octets).await?;
+    let trace = &context.trace;
+    let missing = MissingFields {
+        author: &mail.reverse_path,
+        hostname: trace.hostname,
+        id: trace.id,
+        at: trace.at,
+    };
+    Ok(missing.build(octets))
+}
+
+/// Checks that the client has a right to the authors of a submitted message.
+pub(crate) async fn check_authors(
+    context: &DeliveryContext<'_>,
+    octets: &[u8],
+) -> Result<(), SmtpReply> {
+    let Some(user) = context.user else {
+        return Ok(());
     };
     let header = header(octets);
     if header.len() > SUBMITTED_HEADER_MAX {
@@ -73,26 +92,26 @@ pub(crate) async fn check_submitted_header(
             text,
         ));
     }
-    let own = match context.permission {
-        Some(permission) => Some(Cow::Owned(permission.own_addresses(header))),
-        None if context.shared.settings.submission.authors == AuthorPolicyConfig::Own => {
-            Some(Cow::Borrowed(&user.senders[..]))
+    let mut own = Cow::Borrowed(&user.senders[..]);
+    if let Some(rights) = context.rights {
+        match rights.allowed_authors(header) {
+            Some(allowed) => own.to_mut().extend(allowed),
+            None => return Ok(()),
         }
-        None => None,
-    };
-    if let Some(own) = own {
-        policy::author::check_authors(header, &own)?;
-        let directory = &*context.shared.dependencies.directory;
-        policy::author::check_redirected(directory, header, &own).await?;
     }
-    let trace = &context.trace;
-    let missing = MissingFields {
-        author: &mail.reverse_path,
-        hostname: trace.hostname,
-        id: trace.id,
-        at: trace.at,
+    let explain = |reply: SmtpReply| match context.rights {
+        Some(_) => Right::Authors.explain(reply),
+        None => reply,
     };
-    Ok(missing.build(octets))
+    let directory = &*context.shared.dependencies.directory;
+    if policy::author::check_authors(header, &own).is_err() {
+        let named = Vec::from_iter(policy::author::claimed_addresses(header));
+        let found = Box::pin(policy::own_subaddresses(directory, named, &own)).await?;
+        own.to_mut().extend(found);
+        policy::author::check_authors(header, &own).map_err(explain)?;
+    }
+    let checked = policy::author::check_redirected(directory, header, &own).await;
+    checked.map_err(explain)
 }
 
 /// Prepares a message. `added_fields` are the header fields that the server adds.
@@ -105,7 +124,7 @@ pub(crate) async fn prepare_message(
     signers: MessageSigners,
 ) -> Result<DeliverableMessage, SmtpReply> {
     let preparation = MessagePreparation {
-        submitted: context.user.is_some(),
+        submitted: context.is_first_hop(),
         added_fields: head.to_vec(),
         signers,
         body: mail.body,

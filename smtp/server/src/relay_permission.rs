@@ -1,20 +1,21 @@
-//! Relay permissions: sending without authentication, for printers and scanners on a network and
+//! Relay permissions: sending without authentication, for the networks of the client table and
 //! for programs on this machine.
 //!
 //! Such a client is treated as a user without a mailbox: its messages get the same header fixes,
 //! signatures, counters and limits. A client that authenticates anyway is treated as the
 //! authenticated user.
 
-use std::net::IpAddr;
-
-use mailrook_net::IpNetwork;
+use mailrook_config::{ClientPattern, SigningDomain, SmtpClientConfig};
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 use mailrook_store_api::meta::{AccountHome, AccountRecord, LoginAccount};
 use mailrook_types::{
     AccountId, Address, AddressPattern, Domain, LocalPart, ReversePath, ShardId, Timestamp,
 };
 
-use crate::{outgoing::SendingLimits, policy::author};
+use crate::{
+    client_rights::{ClientRights, Right},
+    outgoing::SendingLimits,
+};
 
 /// Bit that marks the pseudo account id of a permission. Real account ids count up from 1 and never
 /// reach it.
@@ -24,28 +25,92 @@ const PSEUDO_ACCOUNT_BIT: u64 = 1 << 63;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RelayPermission {
     /// Name used in the log. Permissions with the same name share their limits cluster-wide.
-    pub name: String,
-    /// Networks of the clients. Empty for programs on this machine.
-    pub networks: Vec<IpNetwork>,
-    /// Allowed sender addresses. Never empty.
-    pub senders: Vec<AddressPattern>,
+    name: String,
+    is_for_programs: bool,
+    pub(crate) rights: ClientRights,
     /// Domain appended to unqualified names such as `root`.
     pub domain: Domain,
     /// Sending limits, shared by all clients of this permission.
     pub limits: SendingLimits,
-    /// True if the clients may send to remote recipients.
-    pub may_relay: bool,
 }
 
 impl RelayPermission {
-    /// True if the client's address is in one of the networks.
-    pub(crate) fn matches_client(&self, client: IpAddr) -> bool {
-        self.networks.iter().any(|network| network.contains(client))
+    /// Creates the permission of a local program that has no entry in the client table.
+    pub fn for_program(
+        name: String,
+        senders: Vec<AddressPattern>,
+        domain: Domain,
+        limits: SendingLimits,
+    ) -> RelayPermission {
+        let rights = ClientRights::new(&SmtpClientConfig {
+            senders: Some(senders.into_iter().map(ClientPattern::Named).collect()),
+            ..SmtpClientConfig::default()
+        });
+        RelayPermission {
+            name,
+            is_for_programs: true,
+            rights,
+            domain,
+            limits,
+        }
+    }
+
+    /// Returns the same permission for local recipients only.
+    #[must_use]
+    pub fn without_relaying(&self) -> RelayPermission {
+        let mut permission = self.clone();
+        permission.rights.may_relay = false;
+        permission
+    }
+
+    /// Creates the permission of an entry's networks; `None` if they only deliver inbound mail.
+    pub(crate) fn for_network(
+        entry: &SmtpClientConfig,
+        hostname: &Domain,
+    ) -> Option<RelayPermission> {
+        if entry.senders().is_empty() {
+            return None;
+        }
+        let rights = ClientRights::new(entry);
+        let (messages, recipients) = entry.hourly_limits();
+        Some(RelayPermission {
+            name: entry.name(),
+            is_for_programs: false,
+            domain: first_domain(&rights).unwrap_or_else(|| hostname.clone()),
+            limits: SendingLimits::per_hour(messages, recipients),
+            rights,
+        })
+    }
+
+    /// Applies a local user's entry. Senders and limits stay, unless the entry sets them.
+    pub(crate) fn with_entry(self, entry: &SmtpClientConfig) -> RelayPermission {
+        let senders = self.rights.senders.into_iter().map(ClientPattern::Named);
+        let rights = ClientRights::new(&SmtpClientConfig {
+            senders: entry.senders.clone().or_else(|| Some(senders.collect())),
+            ..entry.clone()
+        });
+        let domain = first_domain(&rights).filter(|_| entry.senders.is_some());
+        RelayPermission {
+            name: self.name,
+            is_for_programs: true,
+            domain: domain.unwrap_or(self.domain),
+            limits: SendingLimits::per_hour(
+                entry
+                    .messages_per_hour
+                    .or(self.limits.messages)
+                    .unwrap_or(0),
+                entry
+                    .recipients_per_hour
+                    .or(self.limits.recipients)
+                    .unwrap_or(0),
+            ),
+            rights,
+        }
     }
 
     /// True if the clients are programs on this machine. No network client gets such a permission.
     pub(crate) fn is_for_programs(&self) -> bool {
-        self.networks.is_empty()
+        self.is_for_programs
     }
 
     /// Pseudo account that represents the clients of this permission.
@@ -88,44 +153,40 @@ impl RelayPermission {
     pub(crate) fn check_sender(&self, reverse_path: &ReversePath) -> Result<(), SmtpReply> {
         match reverse_path {
             ReversePath::Address(sender) if !self.is_sender_allowed(sender) => {
-                let senders: Vec<String> =
-                    self.senders.iter().map(AddressPattern::to_string).collect();
+                let senders: Vec<String> = self
+                    .rights
+                    .senders
+                    .iter()
+                    .map(AddressPattern::to_string)
+                    .collect();
                 let senders = senders.iter().take(3).map(String::as_str);
                 let senders = senders.collect::<Vec<_>>().join(", ");
                 let text = format!(
                     "{sender} may not send without authentication; allowed senders: {senders}"
                 );
-                Err(SmtpReply::new(
+                Err(Right::Senders.explain(SmtpReply::new(
                     ReplyCode::MailboxNameNotAllowed553,
                     EnhancedCode::NOT_AUTHORISED,
                     text,
-                ))
+                )))
             }
             _ => Ok(()),
         }
     }
 
-    /// Addresses that count as the client's own for this header: the explicitly listed senders, and
-    /// any allowed addresses that appear in the header.
-    pub(crate) fn own_addresses(&self, header: &[u8]) -> Vec<Address> {
-        let names = ["From", "Sender", "Resent-From"];
-        let named = mailrook_mime::parse_header_fields(header)
-            .filter(|field| names.iter().any(|name| field.has_name(name)))
-            .flat_map(|field| mailrook_mime::parse_address_list(field.value))
-            .filter_map(|named| author::envelope_address(&named))
-            .filter(|address| self.is_sender_allowed(address));
-        self.addresses().cloned().chain(named).collect()
-    }
-
-    pub(crate) fn is_sender_allowed(&self, sender: &Address) -> bool {
-        self.senders.iter().any(|written| written.matches(sender))
+    /// True if the clients may use this envelope sender.
+    pub fn is_sender_allowed(&self, sender: &Address) -> bool {
+        self.rights.allows_sender(sender)
     }
 
     fn addresses(&self) -> impl Iterator<Item = &Address> {
-        self.senders.iter().filter_map(|written| match written {
-            AddressPattern::Address(address) => Some(address),
-            AddressPattern::Domain(_) | AddressPattern::Subdomains(_) => None,
-        })
+        self.rights
+            .senders
+            .iter()
+            .filter_map(|written| match written {
+                AddressPattern::Address(address) => Some(address),
+                AddressPattern::Domain(_) | AddressPattern::Subdomains(_) => None,
+            })
     }
 
     fn sender(&self) -> Address {
@@ -137,22 +198,32 @@ impl RelayPermission {
     }
 }
 
+/// Returns the domain of the first named sender, or else the first signing domain.
+fn first_domain(rights: &ClientRights) -> Option<Domain> {
+    let of_sender = rights.senders.first().map(SigningDomain::of);
+    let first = of_sender.as_ref().or(rights.signing_domains.first());
+    first.map(|first| first.domain().clone())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::policy::author;
 
     fn permit(senders: &[&str]) -> RelayPermission {
-        RelayPermission {
-            name: "printers".to_owned(),
-            networks: vec!["192.0.2.0/28".parse().unwrap()],
-            senders: senders
-                .iter()
-                .map(|sender| AddressPattern::parse(sender).unwrap())
-                .collect(),
-            domain: Domain::parse("example.test").unwrap(),
-            limits: SendingLimits::default(),
-            may_relay: true,
-        }
+        let table = format!(
+            "[[relay]]\nnetworks = ['10.0.0.0/8']\nsenders = {senders:?}\nrecipients_per_hour = 0"
+        );
+        let entries = SmtpClientConfig::parse_all(&table).unwrap();
+        RelayPermission::for_network(&entries[0], &Domain::parse("m.test").unwrap()).unwrap()
+    }
+
+    #[test]
+    fn relays_write_for_their_first_sender() {
+        let permission = permit(&["scan@a.test"]);
+        assert_eq!(permission.name, "relay 10.0.0.0/8");
+        assert_eq!(permission.domain.as_str(), "a.test");
+        assert_eq!(permission.limits, SendingLimits::per_hour(100, 0));
     }
 
     #[test]
@@ -172,7 +243,7 @@ mod tests {
         };
         let mut permission = permit(&["@example.test"]);
         assert!(!is_program(&permission));
-        permission.networks.clear();
+        permission.is_for_programs = true;
         assert!(is_program(&permission));
     }
 
@@ -180,7 +251,7 @@ mod tests {
     fn authors_are_those_of_the_permit() {
         let permit = permit(&["scan@example.test", "@devices.test"]);
         let judged = |header: &str| {
-            let own = permit.own_addresses(header.as_bytes());
+            let own = permit.rights.allowed_authors(header.as_bytes()).unwrap();
             author::check_authors(header.as_bytes(), &own).is_ok()
         };
         assert!(judged("From: Scanner <scan@example.test>\r\n"));

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use mailrook_config::{RewriteConfig, SmtpConfig, SubmissionConfig};
+use mailrook_config::{RewriteConfig, SmtpClientConfig, SmtpConfig, SubmissionConfig};
 use mailrook_types::{Address, Domain};
 
-use crate::{RelayPermission, outgoing::SendingLimits};
+use crate::outgoing::SendingLimits;
 
 /// Settings for all endpoints.
 #[derive(Clone, Debug)]
@@ -20,8 +20,8 @@ pub struct SmtpServerSettings {
     pub submission: SubmissionConfig,
     /// Rules for rewriting addresses.
     pub rewrite_rules: Vec<RewriteConfig>,
-    /// Permissions to send without a login. The first that matches the client applies.
-    pub relay_permissions: Vec<RelayPermission>,
+    /// Client table. The first entry that matches a client applies.
+    pub clients: Vec<SmtpClientConfig>,
     /// Address that receives mail for this machine's own users, such as `root`. Default: the postmaster.
     pub local_mail_to: Option<Address>,
     /// Timeouts of a session.
@@ -71,7 +71,7 @@ impl SmtpServerSettings {
             smtp: SmtpConfig::default(),
             submission: SubmissionConfig::default(),
             rewrite_rules: Vec::new(),
-            relay_permissions: Vec::new(),
+            clients: Vec::new(),
             local_mail_to: None,
             timeouts: SmtpSessionTimeouts::default(),
         }

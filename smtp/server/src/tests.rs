@@ -2,6 +2,7 @@
 
 mod backends;
 mod busy_clients;
+mod client_table;
 mod custody;
 mod delivery;
 mod delivery_fields;

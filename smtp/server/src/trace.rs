@@ -13,7 +13,7 @@ use mailrook_types::{Address, Domain, Timestamp};
 const FIELDS_CAPACITY: usize = 320;
 
 /// Data for `Received`, the same for all recipients of a message.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct TraceInfo<'a> {
     pub(crate) hostname: &'a Domain,
     pub(crate) service: SmtpServiceKind,

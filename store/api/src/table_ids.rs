@@ -92,6 +92,8 @@ table_ids! {
     FOLDER_RESTORES = SharedTableId(45);
     /// Settings that unfinished restores have applied: `admin/server`.
     RESTORE_RECEIPTS = SharedTableId(46);
+    /// Accounts that wrote in the name of a domain that did not sign for them: `smtp/server`.
+    WITHHELD_SIGNATURES = SharedTableId(55);
 }
 
 const fn ascend(ids: &[SharedTableId]) -> bool {

@@ -269,6 +269,30 @@ async fn mail_of_a_suspended_domain_stays_deferred_after_its_account_is_removed(
 }
 
 #[tokio::test]
+async fn queued_mail_of_programs_and_devices_is_deferred_by_a_suspension() {
+    let site = Site::new().await;
+    let program = crate::program_account(7);
+    site.enqueue(site.mail(program, "shop@example.test", &["a@one.test"]))
+        .await;
+    let mut of_device = site.mail(program, "scan@else.test", &["b@two.test"]);
+    of_device.envelope.account = None;
+    of_device.envelope.prefix = b"DKIM-Signature: v=1;\r\n\td=example.test; s=a\r\n".to_vec();
+    site.enqueue(of_device).await;
+    let key = DomainSuspension::key(&domain("example.test"));
+    site.change(policies::put(key, &DomainSuspension::default()))
+        .await;
+    let _runner = site.runner(1);
+    let is_settled = async || {
+        let listed = site.rig.store.list_jobs(SHARD, None, None, 10).await;
+        let jobs = listed.unwrap().0;
+        jobs.iter()
+            .all(|job| job.recipients[0].last_diagnostic.is_some())
+    };
+    site.rig.until("each job has a result", is_settled).await;
+    assert_eq!(site.delivered(), Vec::<String>::new());
+}
+
+#[tokio::test]
 async fn counts_of_all_front_ends_add_up() {
     avoid_hour_boundary().await;
     let site = Site::new().await;

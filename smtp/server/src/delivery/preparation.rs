@@ -324,7 +324,7 @@ async fn is_passed_on(context: &DeliveryContext<'_>, sender: &ReversePath) -> bo
         return false;
     };
     if let Some(program) = context.program {
-        return !program.is_sender_allowed(address);
+        return context.user.is_none() && !program.is_sender_allowed(address);
     }
     let directory = &context.shared.dependencies.directory;
     context.user.is_some()

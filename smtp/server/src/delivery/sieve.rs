@@ -10,7 +10,11 @@ use mailrook_store_api::shard::{MessageProvenance, QueuedDsnNotify, SenderStatus
 use mailrook_types::{Address, ReversePath};
 
 use super::{DeliveryContext, DeliveryPlan, preparation::PreparedDelivery};
-use crate::{outgoing::transport_requirements, policy, transaction::AcceptedRecipient};
+use crate::{
+    outgoing::{SigningBasis, transport_requirements},
+    policy,
+    transaction::AcceptedRecipient,
+};
 
 /// Summarises the filter's results. The Junk decision is made separately for each account.
 pub(super) fn provenance(
@@ -18,6 +22,7 @@ pub(super) fn provenance(
     sender: &ReversePath,
     instructions: &DeliveryInstructions,
     is_binary: bool,
+    basis: SigningBasis,
 ) -> MessageProvenance {
     let authentication = &instructions.authentication;
     // A trusted gateway or LMTP client passes on forged senders too.
@@ -27,8 +32,12 @@ pub(super) fn provenance(
         SenderAuthentication::Checked(results) if results.dmarc.result == DmarcResult::Fail
     );
     MessageProvenance {
-        sender: if context.user.is_some() {
-            SenderStatus::Submitted
+        // A redirect of submitted mail is signed: for its author if verified, or else its sender.
+        sender: if context.user.is_some() && is_trusted {
+            match basis {
+                SigningBasis::Author | SigningBasis::Sender => SenderStatus::Submitted,
+                SigningBasis::Unsigned => SenderStatus::Verified,
+            }
         } else if instructions.suppress_reports || fails_dmarc || policy::fails_spf(authentication)
         {
             SenderStatus::Forged
@@ -37,7 +46,7 @@ pub(super) fn provenance(
         } else {
             SenderStatus::Unverified
         },
-        is_author_verified: is_trusted,
+        is_author_verified: is_trusted && (context.user.is_none() || basis == SigningBasis::Author),
         is_forwarding_refused: instructions.forwarding_refusal.is_some() || is_binary,
         is_junk: false,
         spam_percent: instructions.spam_percent,

@@ -82,6 +82,7 @@ impl SessionDriver {
                 count(&self.shared.metrics.logins_succeeded);
                 self.admission.mark_logged_in();
                 (self.login, self.relay_permission) = (None, None);
+                self.client_permission = None;
                 self.grant = Some(Box::new(LoginGrant::of(&user)));
                 self.user = Some(Box::new(user.account));
                 self.session.accept();

@@ -25,6 +25,7 @@ use crate::{
 impl SessionDriver {
     pub(super) async fn on_mail(&mut self, mail: MailCommand) -> Result<(), SmtpSessionEnd> {
         self.refresh_user().await?;
+        self.reset_rights();
         if let (Some(outgoing), Some(user)) = (&self.shared.outgoing, &self.user) {
             outgoing.account_limits.refresh().await;
             Box::pin(outgoing.sending_counters.refresh(user.record.id)).await;
@@ -44,6 +45,10 @@ impl SessionDriver {
                 }
             }
         }
+        let given = self
+            .relay_permission
+            .is_some()
+            .then(|| mail.reverse_path.clone());
         if self.user.is_some() {
             policy::rewrite::rewrite_reverse_path(
                 &self.shared.settings.rewrite_rules,
@@ -60,14 +65,39 @@ impl SessionDriver {
         {
             *sender = qualified;
         }
+        let mut is_own_subaddress = false;
+        if let (Some(user), ReversePath::Address(sender)) = (&self.user, &mail.reverse_path)
+            && !self.rights().is_some_and(|it| it.allows_sender(sender))
+            && !policy::is_own_address(sender, &user.senders)
+        {
+            let (directory, named) = (&*self.shared.dependencies.directory, vec![sender.clone()]);
+            let found = Box::pin(policy::own_subaddresses(directory, named, &user.senders)).await;
+            match found {
+                Ok(found) => is_own_subaddress = !found.is_empty(),
+                Err(reply) => return self.session.reject(reply),
+            }
+        }
+        if !is_own_subaddress {
+            self.drop_permission_unless_allowed(&mail.reverse_path);
+        }
+        // The senders of inbound mail are not rewritten.
+        if let (Some(given), None) = (given, &self.user) {
+            mail.reverse_path = given;
+        }
         let verdict = match (self.endpoint.service, &self.user, &self.relay_permission) {
+            (_, Some(user), _) if is_own_subaddress => self.check_allowance(user),
             (_, Some(user), Some(permission)) => permission
                 .check_sender(&mail.reverse_path)
                 .and_then(|()| self.check_allowance(user)),
             (SmtpServiceKind::Mx, _, _) => self.check_rate(RateLimiter::check_message),
-            (_, Some(user), None) => policy::check_sender(&mail.reverse_path, &user.senders)
+            (_, Some(user), None) => self
+                .check_login_sender(&mail.reverse_path, user)
                 .and_then(|()| self.check_allowance(user)),
             (_, None, _) => Ok(()),
+        };
+        let verdict = match verdict {
+            Ok(()) => self.select_filter().await,
+            refused => refused,
         };
         let verdict = match verdict {
             Ok(()) => {
@@ -167,10 +197,14 @@ impl SessionDriver {
             id: &id,
             at: Timestamp::now(),
         };
+        let client = self.client_permission.as_deref();
         let context = DeliveryContext {
             shared: &self.shared,
             user: self.user.as_deref(),
             permission: self.relay_permission.as_deref(),
+            rights: client.map(|it| &it.rights).or(self.login_rights.as_deref()),
+            program: client.filter(|it| it.is_for_programs()),
+            hello: self.hello.as_ref(),
             begun: transaction.begun,
             direct: self.direct.as_ref(),
             trace,

@@ -14,7 +14,7 @@ use crate::{
     policy::{
         self,
         rate::RateLimiter,
-        recipient::{RecipientLookup, RecipientRoute},
+        recipient::{RecipientLookup, RecipientRoute, RemoteDelivery},
     },
     server::SmtpServerState,
     transaction::{self, AcceptedRecipient, MailTransaction},
@@ -54,11 +54,14 @@ impl SessionDriver {
             }
             (other, _) => other,
         };
+        let is_foreign = self.has_foreign_sender();
         let route = match (route, &mut self.transaction) {
             (Ok(recipient), Some(transaction)) => {
+                let is_submitted =
+                    !is_foreign || recipient.resolved.remote == RemoteDelivery::Relayed;
                 let client = RuleClient {
-                    user: self.user.as_deref(),
-                    is_device: self.relay_permission.is_some(),
+                    user: self.user.as_deref().filter(|_| is_submitted),
+                    is_device: is_submitted && self.relay_permission.is_some(),
                     ip: self.peer.ip(),
                 };
                 let (shared, route) = (&self.shared, &recipient.resolved);
@@ -132,15 +135,17 @@ impl SessionDriver {
         policy::srs_probe::check_next_recipient(&transaction.recipients)?;
         let lookup = RecipientLookup {
             is_site_client: self.is_site_client(),
-            is_local_program: self.relay_permission.is_some(),
+            is_local_program: self.relay_permission.is_some() || self.is_program(),
             ..self
                 .shared
                 .recipient_lookup(self.may_relay(), &transaction.mail.reverse_path)
         };
-        let is_user = self.user.is_some();
+        let is_user = self.user.is_some() || self.is_program();
         let route =
             policy::recipient::route_rcpt(lookup, settings, is_user, rcpt.path, &mut rcpt.original)
                 .await;
+        let sender = &transaction.mail.reverse_path;
+        let route = route.map_err(|reply| self.explain_relay_denial(sender, reply));
         let may_be_probe = !is_user && transaction.recipients.is_empty();
         let route = match (route, outgoing) {
             (Err(refusal), Some(outgoing)) if may_be_probe => {
@@ -223,8 +228,7 @@ impl SessionDriver {
     }
 
     fn may_relay(&self) -> bool {
-        let permission = self.relay_permission.as_ref();
-        self.user.is_some() && permission.is_none_or(|permission| permission.may_relay)
+        self.user.is_some() && self.rights().is_none_or(|rights| rights.may_relay)
     }
 
     /// True for the site's own clients: on this machine, in a trusted network, or with a login.
@@ -236,6 +240,9 @@ impl SessionDriver {
         &self,
         check: fn(&RateLimiter, Option<IpAddr>) -> Result<(), SmtpReply>,
     ) -> Result<(), SmtpReply> {
+        if self.shared.settings.is_mail_server(self.ip()) {
+            return Ok(());
+        }
         let checked = check(&self.shared.rate, self.rate_limited_address());
         checked.inspect_err(|_| count(&self.shared.metrics.clients_over_rate))
     }

@@ -13,7 +13,7 @@ use mailrook_types::{AccountId, Domain};
 use super::{
     DomainSigner, ReversePathSelector, SignerLookup,
     sending_counters::{CountedUnit, SendingCounters},
-    signatures::author_signer,
+    signatures::SigningBasis,
 };
 
 /// This site's forwarding rules and signing keys, as applied to mail that Sieve scripts send.
@@ -92,7 +92,13 @@ impl SieveOutbound {
     async fn signatures(&self, redirect: &RemoteRedirect<'_>) -> Result<Vec<u8>, StoreError> {
         let (head, message) = (redirect.head.clone(), redirect.message.clone());
         if redirect.is_submitted {
-            let signer = author_signer(&*self.signers, redirect.sender, &message).await?;
+            let basis = match redirect.is_author_verified {
+                true => SigningBasis::Author,
+                false => SigningBasis::Sender,
+            };
+            let signer = basis
+                .signer(&*self.signers, redirect.sender, &message)
+                .await?;
             return dkim_signature(signer, head, message).await;
         }
         let SenderAuthentication::Checked(verdict) = redirect.authentication else {

@@ -7,9 +7,13 @@ use mailrook_filter_api::SenderAuthentication;
 use mailrook_mailauth::AuthenticationResults;
 use mailrook_smtp_proto::MailCommand;
 use mailrook_store_api::StoreError;
-use mailrook_types::{Domain, ReversePath};
+use mailrook_types::{Address, Domain, ReversePath};
+use tokio::time::timeout;
 
-use super::{DomainSigner, OutgoingQueue, SignerLookup, header, reverse_path::forwarding_domains};
+use super::{
+    DomainSigner, OutgoingQueue, SignerLookup, header, reverse_path::forwarding_domains,
+    sending_counters::POLICY_TIMEOUT, withheld_signatures::record,
+};
 use crate::{delivery::DeliveryContext, metrics::count, policy, transaction::AcceptedRecipient};
 
 /// Maximum number of domains that seal one message. Each seal hashes the entire message, and a
@@ -21,6 +25,18 @@ const ARC_SEALS_MAX: usize = 8;
 pub(crate) struct MessageSigners {
     author: Option<Arc<dyn DomainSigner>>,
     seals: Option<ArcSealing>,
+}
+
+/// Address whose domain signs a submitted message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SigningBasis {
+    /// The first author. For a resent message it is the envelope sender, because the author may be
+    /// another local user who did not send it.
+    Author,
+    /// The envelope sender.
+    Sender,
+    /// None: the client has a right to neither domain.
+    Unsigned,
 }
 
 /// Authentication results to seal, and the signers.
@@ -52,9 +68,14 @@ impl MessageSigners {
         };
         // Do not DKIM-sign forwarded mail from third-party authors.
         if context.user.is_some() {
+            let basis = SigningBasis::of(context, &mail.reverse_path, octets);
+            if basis != SigningBasis::Author {
+                // The record is only advice, so its failure does not defer the message.
+                let _ = timeout(POLICY_TIMEOUT, Box::pin(record(context, outgoing, octets))).await;
+            }
             return Ok(MessageSigners {
                 author: match &outgoing.dependencies.signers {
-                    Some(signers) => author_signer(&**signers, &mail.reverse_path, octets).await?,
+                    Some(signers) => basis.signer(&**signers, &mail.reverse_path, octets).await?,
                     None => None,
                 },
                 seals: None,
@@ -102,25 +123,51 @@ impl SignatureFields {
     }
 }
 
-/// Returns the signer of the author's domain. For a message that the user resends, returns the
-/// signer of the user's own domain instead, because the author may be another local user who did
-/// not send it.
-pub(super) async fn author_signer(
-    sign: &dyn SignerLookup,
-    sender: &ReversePath,
-    octets: &[u8],
-) -> Result<Option<Arc<dyn DomainSigner>>, StoreError> {
-    let header = header(octets);
-    let is_redirected =
-        mailrook_mime::parse_header_fields(header).any(|field| field.has_name("Resent-From"));
-    let author = policy::author::first_author(header).filter(|_| !is_redirected);
-    let author = author.or_else(|| match sender {
-        ReversePath::Address(address) => Some(address.clone()),
-        ReversePath::Null => None,
-    });
-    match author {
-        Some(author) => sign.signer_for(&author.domain).await,
-        None => Ok(None),
+impl SigningBasis {
+    /// Chooses the first address whose domain the client has a right to.
+    pub(crate) fn of(
+        context: &DeliveryContext<'_>,
+        sender: &ReversePath,
+        octets: &[u8],
+    ) -> SigningBasis {
+        let rights = match (context.user, context.rights) {
+            (None, _) => return SigningBasis::Unsigned,
+            // A user without an entry can name only their own addresses.
+            (Some(_), None) => return SigningBasis::Author,
+            (Some(_), Some(rights)) => rights,
+        };
+        let is_allowed = |basis: &SigningBasis| {
+            let address = basis.address(sender, octets);
+            address.is_some_and(|address| rights.may_sign(&address, context.logged_in()))
+        };
+        let mut choices = [SigningBasis::Author, SigningBasis::Sender].into_iter();
+        choices.find(is_allowed).unwrap_or(SigningBasis::Unsigned)
+    }
+
+    pub(super) async fn signer(
+        self,
+        signers: &dyn SignerLookup,
+        sender: &ReversePath,
+        octets: &[u8],
+    ) -> Result<Option<Arc<dyn DomainSigner>>, StoreError> {
+        match self.address(sender, octets) {
+            Some(address) => signers.signer_for(&address.domain).await,
+            None => Ok(None),
+        }
+    }
+
+    fn address(self, sender: &ReversePath, octets: &[u8]) -> Option<Address> {
+        match (self, sender) {
+            (SigningBasis::Author, _) => {
+                let header = header(octets);
+                let mut fields = mailrook_mime::parse_header_fields(header);
+                let is_resent = fields.any(|field| field.has_name("Resent-From"));
+                let author = policy::author::first_author(header).filter(|_| !is_resent);
+                author.or_else(|| SigningBasis::Sender.address(sender, octets))
+            }
+            (SigningBasis::Sender, ReversePath::Address(sender)) => Some(sender.clone()),
+            (SigningBasis::Sender, ReversePath::Null) | (SigningBasis::Unsigned, _) => None,
+        }
     }
 }
 

@@ -178,6 +178,15 @@ fn local_part(before: &[u8]) -> &[u8] {
     &before[start.unwrap_or_default()..]
 }
 
+/// Returns the addresses in the fields that say who wrote, sent or resent a message.
+pub(crate) fn claimed_addresses(header: &[u8]) -> impl Iterator<Item = Address> {
+    const NAMES: [&str; 3] = ["From", "Sender", "Resent-From"];
+    mailrook_mime::parse_header_fields(header)
+        .filter(|field| NAMES.iter().any(|name| field.has_name(name)))
+        .flat_map(|field| mailrook_mime::parse_address_list(field.value))
+        .filter_map(|named| envelope_address(&named))
+}
+
 /// First author of a message. Its domain signs the message.
 pub(crate) fn first_author(header: &[u8]) -> Option<Address> {
     let envelope = mailrook_mime::parse_message(header).envelope;

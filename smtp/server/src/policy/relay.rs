@@ -11,6 +11,9 @@ use mailrook_types::Domain;
 use super::store_unreachable;
 use crate::outgoing::OutgoingQueue;
 
+/// Text of the refusal for a client that may not relay.
+pub(crate) const RELAYING_DENIED: &str = "relaying denied";
+
 /// Checks a recipient in a domain that is not local.
 pub(crate) async fn check_relay(
     outgoing: Option<&OutgoingQueue>,
@@ -18,7 +21,7 @@ pub(crate) async fn check_relay(
     domain: &Domain,
 ) -> Result<(), SmtpReply> {
     if !authenticated {
-        return Err(relay_refusal("relaying denied".to_owned()));
+        return Err(relay_refusal(RELAYING_DENIED.to_owned()));
     }
     let text =
         || format!("outbound mail is disabled on this server, and {domain} is not a local domain");

@@ -3,7 +3,7 @@
 use std::sync::{Arc, atomic::Ordering};
 
 use futures::FutureExt;
-use mailrook_config::{AuthorPolicyConfig, RewriteConfig, RewriteScope};
+use mailrook_config::{RewriteConfig, RewriteScope, SmtpClientConfig};
 use mailrook_mailauth::AuthenticationResults;
 use mailrook_smtp_proto::SmtpServiceKind;
 use mailrook_store_api::{StoreError, StoreFuture};
@@ -39,7 +39,9 @@ async fn users_write_in_their_own_name() {
     client.talk("S: 250").await;
 
     let lenient = Rig::open_with(
-        |settings| settings.submission.authors = AuthorPolicyConfig::Any,
+        |settings| {
+            settings.clients = SmtpClientConfig::parse_all("[submission]\nauthors = 'any'").unwrap()
+        },
         |_| {},
     )
     .await;
@@ -229,8 +231,10 @@ impl DomainSigner for Seal {
 
 #[tokio::test]
 async fn what_leaves_is_signed() {
+    let table =
+        "[[smtp_client]]\npreset = 'application'\nlogins = ['*']\nsigning_domains = ['other.test']";
     let rig = Rig::open_with(
-        |settings| settings.submission.authors = AuthorPolicyConfig::Any,
+        |settings| settings.clients = SmtpClientConfig::parse_all(table).unwrap(),
         |outgoing| outgoing.signers = Some(Arc::new(Seal)),
     )
     .await;

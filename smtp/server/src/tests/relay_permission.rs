@@ -1,6 +1,6 @@
 //! Devices and programs that send without a login.
 
-use mailrook_config::{RewriteConfig, RewriteScope};
+use mailrook_config::{RewriteConfig, RewriteScope, SmtpClientConfig};
 use mailrook_net::IpNetwork;
 use mailrook_smtp_proto::SmtpServiceKind;
 use mailrook_store_api::{
@@ -11,28 +11,23 @@ use mailrook_store_api::{
 use mailrook_types::{Address, AddressPattern, Domain, RewriteTarget};
 
 use super::rig::{CLIENT, Rig};
-use crate::{RelayPermission, SendingLimits};
+
+/// Client table with one `[[relay]]` for the test client's network.
+pub(super) fn relay(sender: &str, more: &str) -> Vec<SmtpClientConfig> {
+    let table = format!("[[relay]]\nnetworks = ['192.0.2.0/28']\nsenders = ['{sender}']\n{more}");
+    SmtpClientConfig::parse_all(&table).unwrap()
+}
 
 async fn rig(elsewhere: bool) -> Rig {
-    let permission = RelayPermission {
-        name: "devices".to_owned(),
-        networks: vec!["192.0.2.0/28".parse().unwrap()],
-        senders: vec![AddressPattern::parse("scanner@example.test").unwrap()],
-        domain: Domain::parse("example.test").unwrap(),
-        limits: SendingLimits {
-            messages: Some(2),
-            recipients: None,
-        },
-        may_relay: elsewhere,
-    };
+    let keys = format!("messages_per_hour = 2\nallow_remote = {elsewhere}");
     Rig::open_with(
         |settings| {
             // As where /etc/mailname holds the mail domain.
             settings.system_names = vec![
-                permission.domain.clone(),
+                Domain::parse("example.test").unwrap(),
                 Domain::parse("box.hoster.test").unwrap(),
             ];
-            settings.relay_permissions = vec![permission];
+            settings.clients = relay("scanner@example.test", &keys);
         },
         |_| {},
     )
@@ -43,7 +38,7 @@ async fn rig(elsewhere: bool) -> Rig {
 async fn mail_domain_as_a_system_name_admits_no_other_sender() {
     let rig = rig(true).await;
     rig.connect(SmtpServiceKind::Mx)
-        .talk("S: 220\nC: MAIL FROM:<user1@example.test>\nS: 553")
+        .talk("S: 220\nC: MAIL FROM:<user1@example.test>\nS: 250\nC: RCPT TO:<x@elsewhere.test>\nS: 553")
         .await;
     let text = "From: Boss <user1@example.test>\r\n\r\ntext";
     let reply = submit(&rig, "scanner@example.test", "x@elsewhere.test", text).await;
@@ -57,7 +52,7 @@ async fn device_sender_at_the_systems_full_name_is_rewritten() {
     assert!(reply.starts_with("250"), "{reply}");
     assert_eq!(rig.queued().await[0].from(), "<scanner@example.test>");
     rig.connect(SmtpServiceKind::Mx)
-        .talk("S: 220\nC: MAIL FROM:<scan@other.hoster.test>\nS: 553")
+        .talk("S: 220\nC: MAIL FROM:<scan@other.hoster.test>\nS: 250\nC: RCPT TO:<x@elsewhere.test>\nS: 553")
         .await;
 }
 
@@ -115,7 +110,11 @@ async fn others_names_and_floods_are_refused() {
             C: EHLO x
             S: 250
             C: MAIL FROM:<boss@example.test>
+            S: 250
+            C: RCPT TO:<x@elsewhere.test>
             S: 553 5.7.1
+            C: RSET
+            S: 250
             C: MAIL FROM:<scanner@example.test>
             S: 250
             C: RCPT TO:<x@elsewhere.test>
@@ -239,16 +238,8 @@ async fn recorded_site_domain_keeps_the_sites_mail_from_a_new_domain() {
 
 /// Server on a machine named `box`, for a client that may send from all of `example.test`.
 async fn rig_for_programs() -> Rig {
-    let permission = RelayPermission {
-        name: "programs".to_owned(),
-        networks: vec!["192.0.2.0/28".parse().unwrap()],
-        senders: vec![AddressPattern::parse("@example.test").unwrap()],
-        domain: Domain::parse("example.test").unwrap(),
-        limits: SendingLimits::default(),
-        may_relay: true,
-    };
     let adjust = |settings: &mut crate::SmtpServerSettings| {
-        settings.relay_permissions = vec![permission];
+        settings.clients = relay("@example.test", "");
         settings.system_names = vec![Domain::parse("box.hoster.test").unwrap()];
     };
     Rig::open_with(adjust, |_| {}).await

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use mailrook_smtp_proto::SmtpServiceKind;
-use mailrook_types::{AddressPattern, Domain};
 use socket2::SockRef;
 use tokio::net::TcpStream;
 
@@ -12,7 +11,6 @@ use super::{
     rig::{Client, Rig, identified},
     submission::user,
 };
-use crate::{RelayPermission, SendingLimits};
 
 /// Transaction up to the final dot.
 fn transaction(to: &[&str], text: &str) -> String {
@@ -104,18 +102,8 @@ async fn a_late_bdat_transaction_is_a_retry_if_its_client_has_left() {
 
 /// Server at which the clients are devices, and their alarm for a mailbox and another system, up to the final dot.
 async fn rig_and_alarm(message_id: &str) -> (Rig, String) {
-    let permission = RelayPermission {
-        name: "devices".to_owned(),
-        networks: vec!["192.0.2.0/28".parse().unwrap()],
-        senders: vec![AddressPattern::parse("ups@example.test").unwrap()],
-        domain: Domain::parse("example.test").unwrap(),
-        limits: SendingLimits {
-            messages: None,
-            recipients: None,
-        },
-        may_relay: true,
-    };
-    let rig = Rig::open_with(|it| it.relay_permissions = vec![permission], |_| {}).await;
+    let clients = super::relay_permission::relay("ups@example.test", "messages_per_hour = 0");
+    let rig = Rig::open_with(|it| it.clients = clients, |_| {}).await;
     let text = format!("Message-ID: {message_id}\nC:\nOn battery");
     let alarm = transaction(&[USER, "a@one.test"], &text);
     (rig, alarm.replace("a@client.test", "ups@example.test"))

@@ -1,0 +1,127 @@
+//! Proposes `[[smtp_client]]` entries for the settings that combine several rights, and names the
+//! clients whose mail goes without a signature.
+
+use mailrook_admin_api::{Finding, Severity};
+use mailrook_config::{AuthorPolicyConfig, ClientPreset, Config, SmtpClientConfig};
+use mailrook_types::NodeRole;
+
+use super::findings_builder::FindingsBuilder;
+
+const CHECK: &str = "smtp-clients";
+
+pub(super) fn judge(config: &Config) -> Vec<Finding> {
+    if !config.has_role(NodeRole::Front) {
+        return Vec::new();
+    }
+    let mut notes = FindingsBuilder::new(CHECK, &config.hostname);
+    for (relay, number) in config.relay.iter().zip(1_u32..) {
+        let entries = SmtpClientConfig::from_relay(relay, &config.filter.trusted);
+        notes.add(
+            Severity::Advice,
+            format!("Table {number} of `[[relay]]` suits devices, but no MTA or list manager."),
+            format!(
+                "Replace it with {}, and choose the preset. See docs/guides/outbound/smtp-clients.md.",
+                Vec::from_iter(entries.iter().map(describe)).join(", and ")
+            ),
+        );
+    }
+    let mut networks = config.filter.trusted.clone();
+    networks.retain(|network| !network.0.base().is_loopback());
+    if !networks.is_empty() {
+        let entry = SmtpClientConfig {
+            preset: Some(ClientPreset::Gateway),
+            networks,
+            ..SmtpClientConfig::default()
+        };
+        notes.add(
+            Severity::Advice,
+            format!(
+                "`filter.trusted` lets mail from {} skip all hooks and sender authentication.",
+                entry.name()
+            ),
+            format!("For a gateway, replace it with {}.", describe(&entry)),
+        );
+    }
+    if config.submission.authors == AuthorPolicyConfig::Any {
+        notes.add(
+            Severity::Advice,
+            "`submission.authors = \"any\"` lets every account write in any name. An account gets \
+             no signature from an author's domain in which it has no address.",
+            format!("Replace it with {}.", application("ACCOUNT", "DOMAIN")),
+        );
+    }
+    for entry in &config.smtp_client {
+        let is_unsigned = entry.signing_domains.is_none() && entry.signing_domains().is_empty();
+        if is_unsigned && entry.relay() && !entry.networks.is_empty() {
+            notes.add(
+                Severity::Warning,
+                format!(
+                    "Mail from the SMTP client {} gets no DKIM signature.",
+                    entry.name()
+                ),
+                "List its domains in `signing_domains`, or set `signing_domains = []` if it signs \
+                 its own mail.",
+            );
+        }
+    }
+    notes.into_findings()
+}
+
+/// Reports an account whose mail in the name of `domain` did not get that domain's signature.
+pub fn withheld_signature(account: &str, domain: &str) -> Finding {
+    let found = format!(
+        "{account} recently sent mail in the name of {domain}, without that domain's DKIM signature."
+    );
+    let advice = format!(
+        "If it may write for {domain}, add {}.",
+        application(account, domain)
+    );
+    Finding::new(Severity::Advice, CHECK, &account, found).with_advice(advice)
+}
+
+fn application(account: &str, domain: &str) -> String {
+    format!(
+        "`[[smtp_client]]` `preset = \"application\"` `logins = [{account:?}]` \
+         `signing_domains = [{domain:?}]`"
+    )
+}
+
+/// Quotes each line of an entry, because advice is a single line.
+fn describe(entry: &SmtpClientConfig) -> String {
+    format!("`{}`", entry.to_toml().trim_end().replace('\n', "` `"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    fn findings(tables: &str) -> Vec<Finding> {
+        let text =
+            format!("hostname = 'm.test'\n[[tls.certificate]]\nchain = 'a'\nkey = 'b'\n{tables}");
+        judge(&Config::parse(&text, Path::new("/etc/x.toml")).unwrap())
+    }
+
+    #[test]
+    fn proposed_entries_are_valid() {
+        assert!(findings("").is_empty());
+        let found = [
+            findings("[[relay]]\nnetworks = ['10.0.0.0/8']\nsenders = ['@a.test']"),
+            findings("[filter]\ntrusted = ['::1', '192.0.2.1']"),
+            vec![withheld_signature("shop@a.test", "b.test")],
+        ];
+        for found in found {
+            let advice = found[0].advice.as_ref().unwrap();
+            let table = Vec::from_iter(advice.split('`').skip(1).step_by(2)).join("\n");
+            assert_eq!(SmtpClientConfig::parse_all(&table).unwrap().len(), 1);
+        }
+    }
+
+    #[test]
+    fn mta_without_signing_domains_is_named() {
+        let mta = "[[smtp_client]]\npreset = 'mta'\nname = 'exchange'\nnetworks = ['10.0.0.1']\n";
+        assert!(findings(mta)[0].found.contains("exchange gets no DKIM"));
+        assert!(findings(&format!("{mta}signing_domains = []")).is_empty());
+    }
+}

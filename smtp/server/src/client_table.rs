@@ -1,0 +1,65 @@
+//! Finds a client's entry in the table `[[smtp_client]]`.
+
+use std::net::IpAddr;
+
+use mailrook_config::{ClientPreset, SmtpClientConfig};
+use mailrook_filter_api::ClientFiltering;
+use mailrook_types::Address;
+
+use crate::SmtpServerSettings;
+
+impl SmtpServerSettings {
+    pub(crate) fn client_by_address(&self, ip: Option<IpAddr>) -> Option<&SmtpClientConfig> {
+        let (ip, mut entries) = (ip?, self.clients.iter());
+        entries.find(|entry| entry.networks.iter().any(|network| network.0.contains(ip)))
+    }
+
+    /// Returns the filtering of a client's inbound mail. A client on a Unix socket is trusted.
+    pub(crate) fn inbound_filtering(&self, ip: Option<IpAddr>) -> ClientFiltering {
+        match ip {
+            Some(_) => self
+                .client_by_address(ip)
+                .map(filtering)
+                .unwrap_or_default(),
+            None => ClientFiltering {
+                hooks: false,
+                spam_filter: false,
+                senders_authenticated: true,
+                ..ClientFiltering::default()
+            },
+        }
+    }
+
+    /// True for a gateway or MTA. It carries many senders' mail, so the rates for one do not apply.
+    pub(crate) fn is_mail_server(&self, ip: Option<IpAddr>) -> bool {
+        let entry = self.client_by_address(ip);
+        entry.is_some_and(|entry| entry.gateway() || entry.preset == Some(ClientPreset::Mta))
+    }
+
+    pub(crate) fn client_by_login(&self, account: &Address) -> Option<&SmtpClientConfig> {
+        self.clients.iter().find(|entry| {
+            let mut logins = entry.logins.iter();
+            logins.any(|login| login.named().is_none_or(|login| login.matches(account)))
+        })
+    }
+
+    pub(crate) fn client_by_user(&self, uid: u32, name: Option<&str>) -> Option<&SmtpClientConfig> {
+        self.clients.iter().find(|entry| {
+            let mut users = entry.local_users.iter();
+            users.any(|user| Some(user.as_str()) == name || user.parse::<u32>() == Ok(uid))
+        })
+    }
+}
+
+/// Returns the filtering of the inbound mail of an entry's clients.
+pub(crate) fn filtering(entry: &SmtpClientConfig) -> ClientFiltering {
+    ClientFiltering {
+        hooks: entry.hooks(),
+        spam_filter: entry.spam_filter(),
+        is_gateway: entry.gateway(),
+        senders_authenticated: entry.senders_authenticated(),
+        spam_header: entry.spam_header.clone(),
+        spam_value: entry.spam_value().to_owned(),
+        networks: entry.networks.iter().map(|network| network.0).collect(),
+    }
+}

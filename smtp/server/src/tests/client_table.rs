@@ -1,0 +1,260 @@
+//! Rights of list managers, applications, MTAs and gateways.
+
+use std::sync::Arc;
+
+use mailrook_config::{AuthorPolicyConfig, SmtpClientConfig};
+use mailrook_filter_api::{FilterSession, SmtpConnectionInfo, SmtpFilter};
+use mailrook_smtp_proto::SmtpServiceKind::{self, Mx, Submission};
+use mailrook_store_api::{domain_controls::DomainSuspension, policies, shard::SenderTrust};
+use mailrook_types::{Address, AddressPattern, Domain};
+use parking_lot::Mutex;
+
+use super::{
+    outgoing_content::NamingSigner,
+    relay_permission::relay,
+    rig::{Client, Rig},
+    sieve::script,
+    submission::user,
+};
+use crate::{RelayPermission, Right, SendingLimits};
+
+const USER1: &str = "user1@example.test";
+const USER2: &str = "user2@example.test";
+const SHOP: &str = "shop@example.test";
+const BOSS: &str = "boss@other.test";
+const VISITOR: &str = "visitor@far.test";
+const REMOTE: &str = "x@elsewhere.test";
+
+fn entry(preset: &str, keys: &str) -> Vec<SmtpClientConfig> {
+    SmtpClientConfig::parse_all(&format!("[[smtp_client]]\npreset = '{preset}'\n{keys}")).unwrap()
+}
+
+fn network(preset: &str, keys: &str) -> Vec<SmtpClientConfig> {
+    entry(preset, &format!("networks = ['192.0.2.0/28']\n{keys}"))
+}
+
+async fn server(clients: Vec<SmtpClientConfig>) -> Rig {
+    Rig::open_with(
+        |settings| settings.clients = clients,
+        |outgoing| outgoing.signers = Some(Arc::new(NamingSigner(String::new()))),
+    )
+    .await
+}
+
+async fn connect(rig: &Rig) -> Client {
+    let mut client = rig.connect(Mx);
+    client.hello().await;
+    client
+}
+
+/// Sends a message, and returns the first refusal or the final reply.
+async fn send(client: &mut Client, sender: &str, author: &str, to: &str) -> String {
+    let mut reply = String::new();
+    for line in [
+        "RSET".to_owned(),
+        format!("MAIL FROM:<{sender}>"),
+        format!("RCPT TO:<{to}>"),
+        "DATA".to_owned(),
+        format!("From: {author}\r\n\r\ntext\r\n."),
+    ] {
+        client.send(format!("{line}\r\n").as_bytes()).await;
+        reply = client.reply().await;
+        if reply.starts_with(['4', '5']) {
+            break;
+        }
+    }
+    reply
+}
+
+async fn accept(client: &mut Client, sender: &str, author: &str, to: &str) {
+    let reply = send(client, sender, author, to).await;
+    assert!(reply.starts_with("250"), "{sender}, {author}: {reply}");
+}
+
+/// Returns the domain that signed the first queued message; empty if none did.
+async fn signer(rig: &Rig) -> String {
+    let prefix = rig.queued().await[0].prefix();
+    let domain = prefix
+        .lines()
+        .find_map(|line| line.strip_prefix("DKIM-Signature: d="));
+    domain.unwrap_or_default().to_owned()
+}
+
+#[tokio::test]
+async fn list_post_is_signed_for_the_list() {
+    for author in [VISITOR, BOSS] {
+        for to in [REMOTE, USER2] {
+            let rig = server(network("list-manager", "senders = ['@example.test']")).await;
+            script(&rig, USER2, r#"redirect "x@elsewhere.test";"#).await;
+            accept(&mut connect(&rig).await, SHOP, author, to).await;
+            assert_eq!(signer(&rig).await, "example.test", "{author} to {to}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn login_is_signed_for_another_domain_only_by_right() {
+    let any = || SmtpClientConfig::parse_all("[submission]\nauthors = 'any'").unwrap();
+    let keys = "logins = ['user1@example.test']\nsigning_domains = ['other.test']";
+    for to in [REMOTE, USER2] {
+        for (clients, expected) in [
+            (any(), "example.test"),
+            (entry("application", keys), "other.test"),
+        ] {
+            let rig = server(clients).await;
+            script(&rig, USER2, r#"redirect "x@elsewhere.test";"#).await;
+            accept(&mut user(&rig).await, USER1, BOSS, to).await;
+            assert_eq!(signer(&rig).await, expected, "{to}");
+        }
+    }
+    let rig = server(entry("application", "logins = ['user2@example.test']")).await;
+    let reply = send(&mut user(&rig).await, USER1, BOSS, REMOTE).await;
+    assert!(reply.starts_with("550"), "{reply}");
+}
+
+#[tokio::test]
+async fn account_that_loses_a_signature_is_recorded() {
+    let rig = Rig::open_with(
+        |settings| {
+            settings.submission.authors = AuthorPolicyConfig::Any;
+            settings.clients = entry("application", "logins = ['*']");
+        },
+        |outgoing| outgoing.signers = Some(Arc::new(NamingSigner(String::new()))),
+    )
+    .await;
+    let mut client = user(&rig).await;
+    for author in [USER2, BOSS, BOSS] {
+        accept(&mut client, USER1, author, REMOTE).await;
+    }
+    let recorded = crate::withheld_signatures(&rig.twin).await.unwrap();
+    assert_eq!(recorded, [(USER1.to_owned(), "other.test".to_owned())]);
+}
+
+#[tokio::test]
+async fn mta_relays_any_sender_but_vouches_only_for_its_own() {
+    for (sender, author, domain, may_bounce) in [
+        (SHOP, SHOP, "example.test", true),
+        (
+            "SRS0=a=b=far.test=v@example.test",
+            VISITOR,
+            "example.test",
+            true,
+        ),
+        ("", "postmaster@exchange.internal", "", true),
+        (VISITOR, BOSS, "", false),
+    ] {
+        let rig = server(network("mta", "signing_domains = ['example.test']")).await;
+        accept(&mut connect(&rig).await, sender, author, REMOTE).await;
+        assert_eq!(signer(&rig).await, domain, "{sender}");
+        let trust = rig.queued().await[0].envelope.custody.sender_trust;
+        assert_eq!(trust == SenderTrust::Trusted, may_bounce, "{sender}");
+    }
+}
+
+/// Filter that records the service of its latest session.
+struct LatestService(Mutex<SmtpServiceKind>);
+
+impl SmtpFilter for LatestService {
+    fn open_session(&self, client: &SmtpConnectionInfo) -> Option<Box<dyn FilterSession>> {
+        *self.0.lock() = client.service;
+        None
+    }
+}
+
+#[tokio::test]
+async fn mail_outside_the_rights_is_filtered_and_delivered_as_inbound() {
+    for clients in [
+        relay(SHOP, ""),
+        network("mta", "signing_domains = ['example.test']"),
+    ] {
+        let filter = Arc::new(LatestService(Mutex::new(Mx)));
+        let rig = Rig::with_filter(filter.clone(), |settings| settings.clients = clients).await;
+        let mut client = connect(&rig).await;
+        for (sender, author, service) in [
+            (VISITOR, VISITOR, Mx),
+            (SHOP, SHOP, Submission),
+            ("", VISITOR, Mx),
+        ] {
+            accept(&mut client, sender, author, USER2).await;
+            assert_eq!(*filter.0.lock(), service, "{sender}");
+        }
+        assert_eq!(rig.count(USER2).await, 3);
+    }
+}
+
+#[tokio::test]
+async fn refusal_names_the_missing_right() {
+    for (clients, sender, author, right) in [
+        (relay(SHOP, ""), VISITOR, SHOP, Right::Senders),
+        (relay(SHOP, ""), SHOP, VISITOR, Right::Authors),
+        (
+            relay(SHOP, "allow_remote = false"),
+            SHOP,
+            SHOP,
+            Right::Relay,
+        ),
+        (network("gateway", ""), SHOP, SHOP, Right::Relay),
+    ] {
+        let rig = server(clients).await;
+        let reply = send(&mut connect(&rig).await, sender, author, REMOTE).await;
+        assert!(reply.ends_with(right.hint()), "{reply}");
+    }
+    let rig = server(entry("device", "logins = ['*']\nrelay = false")).await;
+    let reply = send(&mut user(&rig).await, USER1, USER1, REMOTE).await;
+    assert!(reply.ends_with(Right::Relay.hint()), "{reply}");
+}
+
+#[tokio::test]
+async fn listed_sender_covers_its_subaddresses() {
+    let rig = server(relay(SHOP, "")).await;
+    accept(
+        &mut connect(&rig).await,
+        "shop+x=far.example@example.test",
+        SHOP,
+        REMOTE,
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn entry_of_a_local_user_replaces_the_hosted_domains() {
+    let keys = "local_users = ['shop', '1001']\nsenders = ['@example.test']";
+    let rig = server(entry("application", keys)).await;
+    let (boss, limits) = (Address::parse(BOSS).unwrap(), SendingLimits::default());
+    let hosted = vec![AddressPattern::Domain(boss.domain.clone())];
+    let defaults = RelayPermission::for_program(String::new(), hosted, boss.domain.clone(), limits);
+    for (uid, name, is_allowed) in [
+        (1000, Some("shop"), false),
+        (1001, None, false),
+        (0, Some("root"), true),
+    ] {
+        let permission = rig.front.program_permission(uid, name, defaults.clone());
+        assert_eq!(permission.is_sender_allowed(&boss), is_allowed);
+        assert_eq!(permission.rights.may_sign(&boss, None), is_allowed);
+    }
+}
+
+#[tokio::test]
+async fn client_cannot_send_as_a_suspended_domain() {
+    let rig = server(network(
+        "application",
+        "senders = ['@example.test', '@other.test']",
+    ))
+    .await;
+    let key = DomainSuspension::key(&Domain::parse("other.test").unwrap());
+    let change = policies::put(key, &DomainSuspension::default());
+    policies::change(&rig.twin, vec![change])
+        .await
+        .unwrap()
+        .unwrap();
+    let mut client = connect(&rig).await;
+    for (sender, author, to) in [
+        (BOSS, SHOP, REMOTE),
+        (SHOP, BOSS, REMOTE),
+        ("", BOSS, USER2),
+    ] {
+        let reply = send(&mut client, sender, author, to).await;
+        assert_eq!(reply, "450 4.7.1 the domain other.test is suspended");
+    }
+    accept(&mut client, SHOP, SHOP, REMOTE).await;
+}
