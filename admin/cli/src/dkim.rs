@@ -7,7 +7,7 @@ use mailrook_admin_api::{
 use mailrook_config::TimeSpan;
 use mailrook_types::Domain;
 
-use super::{CliError, Context, confirm, names::parse_domain, output::table};
+use super::{CliError, Context, confirm, dkim_import, names::parse_domain, output::table};
 
 /// Subcommands of `mailrook domain dkim`.
 #[derive(Debug, Subcommand)]
@@ -31,6 +31,13 @@ pub enum Command {
         #[arg(long)]
         selector: Option<String>,
     },
+    /// Sign with a key of OpenDKIM, rspamd or another signer, so that its DNS record stays valid
+    #[command(
+        after_help = "Example:\n  mailrook domain dkim import example.org /etc/dkimkeys/mail.private --selector \
+         mail\n\nThe key must match its DNS record. It replaces the active key of its algorithm, and any whose \
+         record is missing."
+    )]
+    Import(dkim_import::Arguments),
     /// List a domain's DKIM keys
     #[command(after_help = "Example:\n  mailrook domain dkim list example.org")]
     List {
@@ -139,6 +146,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             });
             Ok(())
         }
+        Command::Import(arguments) => dkim_import::run(arguments, context),
         Command::List { domain } => list(domain, context),
         Command::Rotate(arguments) => rotate(arguments, context),
         Command::Show(SelectorArguments { domain, selector }) => {
@@ -273,7 +281,7 @@ fn list(domain: Domain, context: &Context) -> Result<(), CliError> {
     Ok(())
 }
 
-fn key_table(keys: &[DkimKey], nothing: &str) -> String {
+pub(super) fn key_table(keys: &[DkimKey], nothing: &str) -> String {
     let row = |key: &DkimKey| {
         let kind = match key.algorithm {
             DkimKeyKind::Rsa => "rsa",

@@ -3,7 +3,7 @@
 //! Private keys are stored in the directory, and no request returns them.
 
 use mailrook_admin_api::{AdminReply, AdminRequest, DkimKey, DkimKeyKind, DnsRecord};
-use mailrook_doctor::examine_key;
+use mailrook_doctor::{examine_key, is_key_published};
 use mailrook_mailauth::{
     DkimAlgorithm, DkimKeyError, DkimKeyState, DkimSelectorKey, DomainDkimKeys,
 };
@@ -49,7 +49,9 @@ impl From<DkimKeyError> for AdminError {
     fn from(error: DkimKeyError) -> AdminError {
         let text = error.to_string();
         match error {
-            DkimKeyError::InvalidSelector(_) => AdminError::Invalid(text),
+            DkimKeyError::InvalidSelector(_) | DkimKeyError::InvalidKey(_) => {
+                AdminError::Invalid(text)
+            }
             DkimKeyError::Generation | DkimKeyError::Unreadable => AdminError::Internal(text),
             DkimKeyError::Exists(_)
             | DkimKeyError::NotFound(_)
@@ -72,6 +74,12 @@ impl RequestHandler {
                 self.create_keys(&domain, &algorithms, selector.as_deref())
                     .await
             }
+            AdminRequest::DkimImport {
+                domain,
+                selector,
+                private_key,
+                unseen,
+            } => Box::pin(self.import_key(&domain, &selector, private_key.reveal(), unseen)).await,
             AdminRequest::DkimList { domain } => {
                 self.known_domain(&domain).await?;
                 let (keys, schedule) = (
@@ -206,6 +214,47 @@ impl RequestHandler {
         }
         self.store_keys(&before, &keys).await?;
         let dkim_keys = describe_keys(&keys, None, now)?.split_off(before.keys().len());
+        Ok(AdminReply::DkimKeys { dkim_keys })
+    }
+
+    /// Stores and activates an existing key. A key that does not match its DNS record is not stored.
+    async fn import_key(
+        &self,
+        domain: &Domain,
+        selector: &str,
+        text: &str,
+        unseen: bool,
+    ) -> AdminResult {
+        self.known_domain(domain).await?;
+        let (before, now) = (self.keys(domain).await?, Timestamp::now());
+        let mut keys = before.clone();
+        keys.import(selector, text, now)?;
+        if !unseen {
+            let examined = self
+                .host
+                .examined()
+                .await
+                .map_err(AdminError::Unavailable)?;
+            let mut active = keys.keys().to_vec();
+            active.retain(|key| key.state == DkimKeyState::Active);
+            for key in active {
+                let is_published = is_key_published(&*examined.site.dns, domain, &key).await;
+                if key.selector.eq_ignore_ascii_case(selector) && is_published != Some(true) {
+                    return Err(AdminError::Refused(format!(
+                        "cannot find this key, and no other, in the DNS at {}: check the selector \
+                         and the file. To skip this check, use --unseen",
+                        key.record_name(domain)
+                    )));
+                }
+                // The keys that came with the domain would add signatures that nobody can verify.
+                if is_published == Some(false) {
+                    keys.retire(&key.selector, now)?;
+                }
+            }
+        }
+        let _turn = self.dkim_lock.lock().await;
+        self.store_keys(&before, &keys).await?;
+        let dkim_keys = describe_keys(&keys, None, now)?;
         Ok(AdminReply::DkimKeys { dkim_keys })
     }
 

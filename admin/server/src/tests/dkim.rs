@@ -63,3 +63,30 @@ async fn a_domain_has_keys_from_its_beginning_to_its_end() {
     assert_eq!(server.ask(domain("domain-add")).await, done);
     assert_eq!(keys(&server).await.len(), 2, "others than before");
 }
+
+#[tokio::test]
+async fn imported_key_signs_under_its_published_record() {
+    let server = start();
+    server
+        .ask(json!({"command": "domain-add", "domain": "example.test", "without_keys": true}))
+        .await;
+    let import = |key: &str, unseen: bool| {
+        json!({"command": "dkim-import", "domain": "example.test", "selector": "Mail_1",
+               "private_key": key, "unseen": unseen})
+    };
+    // RFC 8463 §A.1 and §A.2.
+    let key = "nWGxne/9WmC6hEr0kuwsxERJxWl7MmkZcDusAxyuf2A=";
+    let record = "v=DKIM1; k=ed25519; p=11qYAYKxCrfVS/7TyWQHOg7hcvPapiMlrwIaaPcHURo=";
+    server.ask(import(key, false)).await;
+    assert!(keys(&server).await.is_empty(), "DNS has not confirmed it");
+    for _ in 0..2 {
+        let reply = server.ask(import(key, true)).await;
+        assert_eq!(reply["dkim_keys"][0]["record"], record);
+    }
+    let other = server.ask(import(&"A".repeat(43), true)).await;
+    assert!(other["refused"].is_string(), "{other}");
+    assert_eq!(
+        keys(&server).await,
+        [("mail_1".to_owned(), "active".to_owned())]
+    );
+}

@@ -18,7 +18,7 @@ use zeroize::Zeroizing;
 use super::{DkimAlgorithm, PrivateKey};
 use crate::DkimSigner;
 
-/// Maximum number of keys per domain. A key takes 1.3 KiB, and a setting holds 64 KiB.
+/// Maximum number of keys per domain. A key takes up to 2.5 KiB, and a setting holds 64 KiB.
 const KEYS_MAX: usize = 16;
 
 /// DKIM keys of a domain.
@@ -59,6 +59,9 @@ pub enum DkimKeyError {
     /// The selector is not a valid domain name.
     #[error("{0:?} is not a valid selector: use letters, digits and hyphens, separated by dots")]
     InvalidSelector(Box<str>),
+    /// The text to import is not a usable private key.
+    #[error("cannot import the key: {0}")]
+    InvalidKey(String),
     /// The selector already exists. It must not be reused while its record may be cached.
     #[error("a key with selector {0} already exists")]
     Exists(Box<str>),
@@ -146,29 +149,40 @@ impl DomainDkimKeys {
         state: DkimKeyState,
         now: Timestamp,
     ) -> Result<(), DkimKeyError> {
-        let is_label = |label: &str| {
-            let is_ldh = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
-            (1..=63).contains(&label.len()) && label.bytes().all(is_ldh)
-        };
-        let selector = selector.to_ascii_lowercase();
-        // The selector and domain together must fit in a DNS name.
-        if selector.len() > 100 || !selector.split('.').all(is_label) {
-            return Err(DkimKeyError::InvalidSelector(selector.into()));
-        }
-        if self.find(&selector).is_ok() {
-            return Err(DkimKeyError::Exists(selector.into()));
-        }
-        if self.keys.len() >= KEYS_MAX {
-            return Err(DkimKeyError::TooMany);
-        }
+        let selector = self.new_selector(selector, b"-")?;
         self.keys.push(DkimSelectorKey {
-            selector: selector.into(),
+            selector,
             algorithm,
             state,
             since: now,
             private_key: PrivateKey::generate(algorithm)?,
         });
         Ok(())
+    }
+
+    /// Adds the key in another signer's key file, unless the selector already has it, and activates it.
+    pub fn import(
+        &mut self,
+        selector: &str,
+        text: &str,
+        now: Timestamp,
+    ) -> Result<(), DkimKeyError> {
+        let (algorithm, private_key) = PrivateKey::parse(text)?;
+        if !self
+            .find(selector)
+            .is_ok_and(|at| self.keys[at].private_key == private_key)
+        {
+            // RFC 6376 §3.1 has no underscores, but published selectors do.
+            let selector = self.new_selector(selector, b"-_")?;
+            self.keys.push(DkimSelectorKey {
+                selector,
+                algorithm,
+                state: DkimKeyState::Next,
+                since: now,
+                private_key,
+            });
+        }
+        self.activate(selector, now)
     }
 
     /// Starts signing with a key, and retires active keys of the same algorithm.
@@ -218,6 +232,28 @@ impl DomainDkimKeys {
             })
             .collect();
         Ok(DkimSigner::new(self.domain.as_str(), keys?))
+    }
+
+    /// Checks that a key can be added under a selector, and returns that in lower case.
+    fn new_selector(&self, selector: &str, punctuation: &[u8]) -> Result<Box<str>, DkimKeyError> {
+        let is_label = |label: &str| {
+            let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || punctuation.contains(&byte);
+            (1..=63).contains(&label.len())
+                && label.bytes().all(is_allowed)
+                && label != "_domainkey"
+        };
+        let selector = selector.to_ascii_lowercase();
+        // The selector and domain together must fit in a DNS name.
+        if selector.len() > 100 || !selector.split('.').all(is_label) {
+            return Err(DkimKeyError::InvalidSelector(selector.into()));
+        }
+        if self.find(&selector).is_ok() {
+            return Err(DkimKeyError::Exists(selector.into()));
+        }
+        if self.keys.len() >= KEYS_MAX {
+            return Err(DkimKeyError::TooMany);
+        }
+        Ok(selector.into())
     }
 
     fn find(&self, selector: &str) -> Result<usize, DkimKeyError> {

@@ -1,6 +1,7 @@
 //! Signing keys of domains.
 
 mod domain_keys;
+mod key_file;
 mod private_key;
 
 use serde::{Deserialize, Serialize};

@@ -16,7 +16,7 @@ use rsa::{
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use zeroize::Zeroizing;
 
-use super::{DkimAlgorithm, DkimKeyError};
+use super::{DkimAlgorithm, DkimKeyError, key_file};
 
 /// Size of generated RSA keys. RFC 8301 §3.2: at least 2,048 bits. Longer keys need more strings in
 /// a TXT record, and make signing slower.
@@ -49,6 +49,12 @@ impl PrivateKey {
             }
         };
         Ok(PrivateKey(Zeroizing::new(octets)))
+    }
+
+    /// Reads the key file of another signer.
+    pub(crate) fn parse(text: &str) -> Result<(DkimAlgorithm, PrivateKey), DkimKeyError> {
+        let (algorithm, octets) = key_file::parse(text).map_err(DkimKeyError::InvalidKey)?;
+        Ok((algorithm, PrivateKey(octets)))
     }
 
     pub(crate) fn to_signing_key(
