@@ -34,6 +34,7 @@ pub struct BackendChange {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct BackendServer {
+    /// Host name or IP address; for LMTP also the path of a Unix socket, with port 0 and `plaintext`.
     pub host: String,
     pub port: u16,
     pub security: BackendSecurity,
@@ -158,6 +159,7 @@ impl fmt::Display for BackendServer {
             BackendSecurity::Plaintext => "plaintext",
         };
         match self.host.contains(':') {
+            _ if self.host.starts_with('/') => write!(f, "unix:{}", self.host),
             true => write!(f, "{scheme}://[{}]:{}", self.host, self.port),
             false => write!(f, "{scheme}://{}:{}", self.host, self.port),
         }

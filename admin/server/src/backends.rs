@@ -16,10 +16,13 @@ use mailrook_store_api::{
         MetaRefusal, NewAccount, meta_command,
     },
 };
-use mailrook_types::{Address, Domain};
+use mailrook_types::{Address, Domain, Feature};
 use murder_proxy::{BackendConnector, check_backend, check_backend_login};
 
 use crate::request_handler::{AdminError, AdminResult, RequestHandler, no_handler};
+
+/// Maximum length of a Unix socket's path: `sun_path` in unix(7), without the final NUL.
+const SOCKET_PATH_LEN_MAX: usize = 107;
 
 impl RequestHandler {
     /// Handles a request about back ends.
@@ -69,6 +72,13 @@ impl RequestHandler {
             }
         };
         apply(&mut backend, change).map_err(AdminError::Invalid)?;
+        if backend
+            .delivery
+            .as_ref()
+            .is_some_and(|to| to.endpoint.socket().is_some())
+        {
+            self.mailstore.require(Feature::LmtpSockets).await??;
+        }
         BackendConnector::new(backend.clone()).map_err(AdminError::Invalid)?;
         let call = meta_command::put_backend(Box::new(backend), epoch_before);
         self.directory.write(call).await??;
@@ -323,6 +333,22 @@ fn stored_endpoint(server: BackendServer) -> Result<BackendEndpoint, String> {
     })
 }
 
+fn stored_socket(server: BackendServer) -> Result<BackendEndpoint, String> {
+    if server.host.len() > SOCKET_PATH_LEN_MAX || server.host.contains(char::is_control) {
+        return Err(format!(
+            "a socket's path has at most {SOCKET_PATH_LEN_MAX} bytes, none a control character"
+        ));
+    }
+    if server.port != 0 || server.security != BackendSecurity::Plaintext {
+        return Err("a socket has neither port nor TLS: use unix:PATH".to_owned());
+    }
+    Ok(BackendEndpoint {
+        host: server.host,
+        port: 0,
+        tls: BackendTls::Plaintext,
+    })
+}
+
 fn stored_delivery(
     target: BackendDeliveryTarget,
     before: Option<&BackendDelivery>,
@@ -342,7 +368,10 @@ fn stored_delivery(
     let kept = before.filter(|before| before.protocol == protocol);
     Ok(BackendDelivery {
         protocol,
-        endpoint: stored_endpoint(server)?,
+        endpoint: match protocol == DeliveryProtocol::Lmtp && server.host.starts_with('/') {
+            true => stored_socket(server)?,
+            false => stored_endpoint(server)?,
+        },
         verify_recipients: kept.is_none_or(|before| before.verify_recipients),
     })
 }

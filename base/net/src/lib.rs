@@ -40,6 +40,7 @@ mod test_tls;
 mod throttle;
 mod tls;
 mod trust;
+mod unix_client;
 
 pub use blocking::{BlockingPool, PoolOverloaded};
 pub use certificate::{
@@ -74,3 +75,4 @@ pub use throttle::{
 };
 pub use tls::{TicketKeys, TlsAcceptor, TlsChallenges, TlsError, TlsHandshakeLimits};
 pub use trust::{read_ca_file, trusted_roots};
+pub use unix_client::connect_unix;

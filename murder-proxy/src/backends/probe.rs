@@ -6,7 +6,7 @@ use futures::future::join_all;
 use mailrook_admin_types::BackendProbe;
 use mailrook_imap_client::{ClientError, ImapClient, Io, Pop3Client, SieveClient};
 use mailrook_imap_server::ProxiedProtocol;
-use mailrook_net::proxy_protocol;
+use mailrook_net::{connect_unix, proxy_protocol};
 use mailrook_store_api::meta::{
     BackendDelivery, BackendTls, ClientAddressForwarding, DeliveryProtocol,
 };
@@ -126,9 +126,18 @@ async fn greet(
     certificate_error: &mut bool,
 ) -> Result<(), String> {
     let server = &delivery.endpoint;
-    let tcp = TcpStream::connect((&*server.host, server.port)).await;
-    let mut stream: Box<dyn Io> = Box::new(tcp.map_err(|error| error.to_string())?);
-    if connector.backend.client_address == ClientAddressForwarding::ProxyProtocol {
+    let text = |error: std::io::Error| error.to_string();
+    let mut stream: Box<dyn Io> = match server.socket() {
+        Some(path) => Box::new(connect_unix(path).await.map_err(text)?),
+        None => Box::new(
+            TcpStream::connect((&*server.host, server.port))
+                .await
+                .map_err(text)?,
+        ),
+    };
+    if server.socket().is_none()
+        && connector.backend.client_address == ClientAddressForwarding::ProxyProtocol
+    {
         let origin = own_origin();
         let header = proxy_protocol::v1_header(origin.client, origin.server);
         let sent = stream.write_all(header.as_bytes());

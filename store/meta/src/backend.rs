@@ -1,6 +1,6 @@
 //! External back ends: other mail servers that hold the mail of some of the cluster's users.
 
-use std::fmt;
+use std::{fmt, path::Path};
 
 use mailrook_types::Address;
 use serde::{Deserialize, Serialize};
@@ -60,9 +60,9 @@ pub struct Backend {
 /// Address of one of a back end's servers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackendEndpoint {
-    /// Host name, or IP address without brackets.
+    /// Host name, or IP address without brackets; for LMTP also the absolute path of a Unix socket.
     pub host: String,
-    /// TCP port.
+    /// TCP port; 0 for a Unix socket.
     pub port: u16,
     /// Encryption of the connection.
     pub tls: BackendTls,
@@ -218,10 +218,18 @@ impl BackendRecord {
     }
 }
 
-/// Prints `host:port`, with brackets around an IPv6 address.
+impl BackendEndpoint {
+    /// Path of the Unix socket, unless the server is reached by TCP.
+    pub fn socket(&self) -> Option<&Path> {
+        self.host.starts_with('/').then(|| Path::new(&self.host))
+    }
+}
+
+/// Prints `unix:path` or `host:port`, with brackets around an IPv6 address.
 impl fmt::Display for BackendEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.host.contains(':') {
+            _ if self.socket().is_some() => write!(f, "unix:{}", self.host),
             true => write!(f, "[{}]:{}", self.host, self.port),
             false => write!(f, "{}:{}", self.host, self.port),
         }

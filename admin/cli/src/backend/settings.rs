@@ -30,7 +30,7 @@ pub struct Settings {
     /// ManageSieve server; port 4190 by default
     #[arg(long, value_name = "SERVER", value_parser = |text: &str| SIEVE.parse(text))]
     managesieve: Option<BackendServer>,
-    /// LMTP server that accepts the users' mail; port 24 by default
+    /// LMTP server that accepts the users' mail, or unix:PATH; port 24 by default
     #[arg(long, group = "delivery", value_name = "SERVER", value_parser = |text: &str| LMTP.parse(text))]
     lmtp: Option<BackendServer>,
     /// SMTP server that accepts the users' mail; port 25 by default
@@ -195,8 +195,28 @@ impl Service {
         }
     }
 
-    /// Parses `[SCHEME://]HOST[:PORT]`. The server checks the host.
+    fn socket(&self, path: &str) -> Result<BackendServer, String> {
+        if self.scheme != LMTP.scheme {
+            return Err("only LMTP can use a Unix socket: use HOST:PORT".to_owned());
+        }
+        if !path.starts_with('/') {
+            return Err("a socket needs its full path, such as unix:/run/dovecot/lmtp".to_owned());
+        }
+        Ok(BackendServer {
+            host: format!("/{}", path.trim_start_matches('/')),
+            port: 0,
+            security: BackendSecurity::Plaintext,
+        })
+    }
+
+    /// Parses `[SCHEME://]HOST[:PORT]` or `[unix:]PATH`. The server checks the host.
     fn parse(&self, text: &str) -> Result<BackendServer, String> {
+        let path = text
+            .trim_start_matches("lmtp:unix:")
+            .trim_start_matches("unix:");
+        if path != text || path.starts_with('/') {
+            return self.socket(path);
+        }
         let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
         let security = match scheme.to_ascii_lowercase().as_str() {
             "" => None,
@@ -207,9 +227,6 @@ impl Service {
             own if own.strip_suffix('s') == Some(self.scheme) => Some(BackendSecurity::Tls),
             _ => return Err("the scheme must be tls://, starttls:// or plaintext://".to_owned()),
         };
-        if rest.starts_with('/') || rest.starts_with("unix:") {
-            return Err("every node must reach the server: use HOST:PORT, not a socket".to_owned());
-        }
         let rest = rest.trim_end_matches('/');
         let (host, port) = match rest.rsplit_once(':') {
             Some((host, port)) if !rest.ends_with(']') && rest.parse::<Ipv6Addr>().is_err() => {
@@ -264,6 +281,8 @@ mod tests {
             (SIEVE, "a.test:4190", "starttls://a.test:4190"),
             (LMTP, "2001:db8::1", "starttls://[2001:db8::1]:24"),
             (SMTP, "[2001:db8::1]:465", "tls://[2001:db8::1]:465"),
+            (LMTP, "/run/a:b", "unix:/run/a:b"),
+            (LMTP, "unix:///run/a", "unix:/run/a"),
             (SMTP, "[a.test]", "starttls://a.test:25"),
         ] {
             assert_eq!(service.parse(text).unwrap().to_string(), expected);

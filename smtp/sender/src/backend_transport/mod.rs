@@ -82,7 +82,7 @@ impl BackendTransport {
     }
 
     /// Finds a recipient's server and the name to use in RCPT. All errors are temporary. For spam,
-    /// an account's subaddress is dropped, because it may name this cluster's Junk mailbox.
+    /// the subaddress `Junk` is dropped: it names this cluster's mailbox, from before a rollback.
     async fn locate(
         &self,
         recipient: &ExternalRecipient,
@@ -111,7 +111,11 @@ impl BackendTransport {
                 let AccountHome::Backend(home) = &account.home else {
                     return Err(switching());
                 };
-                if is_junk {
+                let detail = address
+                    .local
+                    .as_str()
+                    .get(account.address.local.as_str().len() + 1..);
+                if is_junk && detail == Some("Junk") {
                     address.clone_from(&account.address);
                 }
                 let mut login = home.login_name(&server.backend, &account.address);

@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures::{FutureExt, future::BoxFuture};
-use mailrook_net::{Trust, proxy_protocol};
+use mailrook_net::{Trust, connect_unix, proxy_protocol};
 use mailrook_routing::tls::MessageTlsPreference;
 use mailrook_smtp_proto::client::{
     ConnectionSecurity, RemoteProtocol, SmtpClientConfig, StartTlsPolicy,
@@ -145,8 +145,7 @@ impl DeliveryServer {
     ) -> Result<SmtpConnection, DeliveryDiagnostic> {
         let endpoint = &self.delivery.endpoint;
         let stream = self.open_stream(client).await;
-        let mut stream: Box<dyn ByteStream> =
-            Box::new(stream.map_err(|error| self.no_connection(&error))?);
+        let mut stream = stream.map_err(|error| self.no_connection(&error))?;
         let protocol = match self.is_lmtp() {
             true => RemoteProtocol::Lmtp,
             false => RemoteProtocol::Smtp,
@@ -179,8 +178,11 @@ impl DeliveryServer {
         })
     }
 
-    async fn open_stream(&self, client: Option<IpAddr>) -> io::Result<TcpStream> {
+    async fn open_stream(&self, client: Option<IpAddr>) -> io::Result<Box<dyn ByteStream>> {
         let endpoint = &self.delivery.endpoint;
+        if let Some(path) = endpoint.socket() {
+            return Ok(Box::new(connect_unix(path).await?));
+        }
         let mut stream = TcpStream::connect((endpoint.host.as_str(), endpoint.port)).await?;
         stream.set_nodelay(true)?;
         if self.backend.client_address == ClientAddressForwarding::ProxyProtocol {
@@ -190,7 +192,7 @@ impl DeliveryServer {
             let header = proxy_protocol::v1_header(source, stream.peer_addr()?);
             stream.write_all(header.as_bytes()).await?;
         }
-        Ok(stream)
+        Ok(Box::new(stream))
     }
 
     /// Builds the status "no answer from host" (RFC 3463 §3.5).

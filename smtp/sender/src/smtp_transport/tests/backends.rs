@@ -511,3 +511,35 @@ async fn backup_mx_never_sends_to_itself_or_a_worse_host() {
         assert_eq!(world.lines(&["hello"]).len(), connections, "{own}");
     }
 }
+
+#[tokio::test]
+async fn lmtp_socket_gets_spam_with_its_subaddress() {
+    let mut world = World::new().await;
+    world.host(1, saying(&[])).await;
+    let (folder, port) = (tempfile::tempdir().unwrap(), world.port);
+    let path = folder.path().join("lmtp");
+    let mut tickets = backend(&world, DeliveryProtocol::Lmtp);
+    let endpoint = &mut tickets.delivery.as_mut().unwrap().endpoint;
+    (endpoint.host, endpoint.port) = (path.display().to_string(), 0);
+    let mut site = Site::new(&world, tickets).await;
+    let to = ["alice+55@example.test"];
+    let sent = site.send(inbound(true), TEXT, &to).await;
+    assert!(
+        sent.starts_with("deferred") && sent.contains("the socket"),
+        "{sent}"
+    );
+
+    let listener = tokio::net::UnixListener::bind(&path).unwrap();
+    tokio::spawn(async move {
+        let (mut client, _) = listener.accept().await.unwrap();
+        let mut host = tokio::net::TcpSocket::new_v4()
+            .unwrap()
+            .connect(([127, 0, 0, 1], port).into())
+            .await
+            .unwrap();
+        let _ = tokio::io::copy_bidirectional(&mut client, &mut host).await;
+    });
+    let sent = site.send(inbound(true), TEXT, &to).await;
+    assert!(sent.starts_with("delivered"), "{sent}");
+    assert_eq!(world.lines(&["RCPT"]), ["RCPT TO:<asmith+55>"]);
+}
