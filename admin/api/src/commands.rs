@@ -80,6 +80,31 @@ operations! {
             subject: Some(domain.to_string());
         }
 
+        /// Shows the characters that start a subaddress.
+        DelimiterShow => {
+            operation: read "delimiter-show" in Domains;
+            call: delimiter_show -> String;
+            reply: Delimiters { recipient_delimiters } => recipient_delimiters;
+            permission: Lookup;
+            targets: [];
+            audit: false;
+            subject: None;
+        }
+
+        /// Sets the characters that start a subaddress, in all domains.
+        DelimiterSet {
+            /// Any of `+-_=.~#^`; empty for no subaddresses.
+            delimiters: String,
+        } => {
+            operation: write "delimiter-set" in Domains;
+            call: delimiter_set -> ();
+            reply: Done { .. } => ();
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: Some(format!("{delimiters:?}"));
+        }
+
         /// Sets the catch-all recipient for unknown users of a domain.
         DomainCatchAll {
             domain: Domain,
@@ -253,6 +278,26 @@ operations! {
             targets: [Target::Domain(domain)];
             audit: true;
             subject: Some(domain.to_string());
+        }
+
+        /// Signs with an existing key, in place of the active key of its algorithm and of any whose
+        /// record is missing from DNS. Returns all of the domain's keys.
+        DkimImport {
+            domain: Domain,
+            selector: String,
+            /// RSA or Ed25519 key, in PEM or Base64.
+            private_key: Secret,
+            /// Imports the key without looking at DNS.
+            #[serde(default)]
+            unseen: bool,
+        } => {
+            operation: write "dkim-import" in Dkim;
+            call: dkim_import -> Vec<DkimKey>;
+            reply: DkimKeys { dkim_keys } => dkim_keys;
+            permission: Manage;
+            targets: [Target::Domain(domain)];
+            audit: true;
+            subject: Some(format!("{selector} of {domain}"));
         }
 
         /// Lists a domain's DKIM keys, without their private parts.
@@ -1866,6 +1911,8 @@ pub enum AdminReply {
     Records { records: Vec<DnsRecord> },
     /// DKIM signing keys.
     DkimKeys { dkim_keys: Vec<DkimKey> },
+    /// Characters that start a subaddress.
+    Delimiters { recipient_delimiters: String },
     /// Aliases.
     Aliases { aliases: Vec<AliasInfo> },
     /// Passwords.

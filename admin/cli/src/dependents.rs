@@ -7,13 +7,10 @@ use mailrook_admin_api::{
     AdminCall, AdminRequest, AliasInfo, DependentSettings, DomainInfo, LifecycleRequest,
     ReportRequest,
 };
-use mailrook_types::{Address, Domain};
+use mailrook_types::{Address, Domain, RecipientDelimiters};
 use serde::Serialize;
 
 use super::{CliError, Context, alias, domain};
-
-/// Separator of `user+detail`.
-const SUBADDRESS_SEPARATOR: char = '+';
 
 /// Aliases and catch-alls that have an address as their target.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
@@ -35,17 +32,32 @@ impl Dependents {
         let address = &without_alias_domains(address, &mut aliases, &mut domains);
         let targets = (aliases.iter().flat_map(|alias| &alias.targets))
             .chain(domains.iter().flat_map(|domain| &domain.catch_all));
-        let at_most = Dependents::find(address, &aliases, &domains, &HashSet::new());
+        let delimiters = context.ask_all(crate::delimiter::fetch)?;
+        let at_most = Dependents::find(address, &aliases, &domains, &HashSet::new(), delimiters);
         let mut registered: HashSet<Address> = (aliases.iter())
             .map(|alias| alias.alias.to_lowercase())
             .collect();
         for target in targets {
             let mut removed = at_most.sole_target_of.iter().chain([address]);
-            if removed.any(|base| is_subaddress(target, base)) && is_account(target, context)? {
-                registered.insert(target.to_lowercase());
+            let (target, users) = (
+                target.to_lowercase(),
+                delimiters.users(&target.to_lowercase()),
+            );
+            if removed.any(|base| users.contains(&base.to_lowercase())) {
+                for name in users.into_iter().chain([target]) {
+                    if !registered.contains(&name) && is_account(&name, context)? {
+                        registered.insert(name);
+                    }
+                }
             }
         }
-        Ok(Dependents::find(address, &aliases, &domains, &registered))
+        Ok(Dependents::find(
+            address,
+            &aliases,
+            &domains,
+            &registered,
+            delimiters,
+        ))
     }
 
     /// Finds the dependents of `address`. A subaddress in `registered` (lower case) is itself an
@@ -55,11 +67,15 @@ impl Dependents {
         aliases: &[AliasInfo],
         domains: &[DomainInfo],
         registered: &HashSet<Address>,
+        delimiters: RecipientDelimiters,
     ) -> Dependents {
         let reaches = |target: &Address, base: &Address| {
-            let target = target.to_lowercase();
-            target == base.to_lowercase()
-                || (is_subaddress(&target, base) && !registered.contains(&target))
+            let (target, base) = (target.to_lowercase(), base.to_lowercase());
+            let users = delimiters.users(&target);
+            let mut names = [target].into_iter().chain(users);
+            names
+                .find(|name| *name == base || registered.contains(name))
+                .is_some_and(|name| name == base)
         };
         let mut found = Dependents::default();
         for alias in aliases {
@@ -261,12 +277,6 @@ fn is_account(address: &Address, context: &Context) -> Result<bool, CliError> {
     }
 }
 
-fn is_subaddress(target: &Address, address: &Address) -> bool {
-    let (target, address) = (target.to_lowercase(), address.to_lowercase());
-    let base = target.local.split_subaddress(SUBADDRESS_SEPARATOR);
-    target.domain == address.domain && base.is_some_and(|(base, _)| base == address.local)
-}
-
 fn line(label: &str, items: &[impl ToString]) -> String {
     let items: Vec<String> = items.iter().map(ToString::to_string).collect();
     match items.is_empty() {
@@ -298,7 +308,13 @@ mod tests {
         .unwrap();
         let address = |text| Address::parse(text).unwrap();
         let registered = HashSet::from([address("ann+shop@a.test")]);
-        let found = Dependents::find(&address("ann@a.test"), &aliases, &domains, &registered);
+        let found = Dependents::find(
+            &address("ann@a.test"),
+            &aliases,
+            &domains,
+            &registered,
+            RecipientDelimiters::default(),
+        );
         assert_eq!(
             json!(found),
             json!({"aliases": ["all@a.test"], "sole_target_of": ["sales@a.test"],

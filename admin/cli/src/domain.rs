@@ -6,7 +6,7 @@ use mailrook_types::{Address, Domain};
 use serde_json::json;
 
 use super::{
-    CliError, Context, account, alias, confirm,
+    CliError, Context, account, alias, confirm, delimiter,
     dependents::{domain_settings, settings_removal},
     dkim, domain_alias, domain_hosting,
     names::parse_domain,
@@ -114,6 +114,12 @@ pub enum Command {
         #[arg(long)]
         none: bool,
     },
+    /// Show or set the recipient delimiter of all domains: the + in alice+news@example.org
+    #[command(
+        after_help = "Examples:\n  mailrook domain delimiter\n  mailrook domain delimiter +-\n\nAn existing \
+         account or alias always takes precedence over a subaddress."
+    )]
+    Delimiter(delimiter::Arguments),
     /// Manage DKIM signing keys
     #[command(subcommand)]
     Dkim(dkim::Command),
@@ -127,6 +133,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     let (request, said) = match command {
         Command::List => return list(context),
         Command::Show { domain } => return show(&domain, context),
+        Command::Delimiter(arguments) => return delimiter::run(&arguments, context),
         Command::Dkim(command) => return dkim::run(command, context),
         Command::Report(command) => return report::run(command, context),
         Command::Alias(command) => return domain_alias::run(command, context),

@@ -23,6 +23,7 @@ mod bayes;
 mod browser_sessions;
 mod cluster;
 mod delegation;
+mod delimiters;
 mod disabling;
 mod dkim;
 mod dkim_rotation;

@@ -273,6 +273,10 @@ impl RequestHandler {
                 self.change(MetaCommand::SetCatchAll { domain, target })
                     .await
             }
+            AdminRequest::DelimiterShow => self.show_delimiters().await,
+            AdminRequest::DelimiterSet { delimiters } => {
+                Box::pin(self.set_delimiters(&delimiters)).await
+            }
             AdminRequest::DomainDns { .. } => self.handle_dkim(request).await,
             AdminRequest::AliasAdd { address, targets } => {
                 Box::pin(self.add_alias(address, targets)).await

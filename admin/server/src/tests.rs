@@ -8,6 +8,7 @@ mod auto_rebalance;
 mod backends;
 mod custody;
 mod delegation;
+mod delimiters;
 mod dkim;
 mod dkim_rotation;
 mod escalation;

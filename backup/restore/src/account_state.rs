@@ -27,7 +27,8 @@ use mailrook_store_api::{
     },
 };
 use mailrook_types::{
-    AccountId, Address, BlobHash, HeaderAddress, MailboxId, ShardId, Timestamp, Uid, UidSet,
+    AccountId, Address, BlobHash, HeaderAddress, MailboxId, RecipientDelimiters, ShardId,
+    Timestamp, Uid, UidSet,
 };
 
 use super::{
@@ -200,6 +201,12 @@ impl<'a> DirectoryState<'a> {
     /// Runs a query against the directory.
     pub(super) fn read<T>(&self, call: MetaQueryCall<T>) -> Result<T, RestoreError> {
         Ok(call.decoder.decode(self.ask(&call.request)?)?)
+    }
+
+    /// Reads the characters that start a subaddress.
+    pub(super) fn delimiters(&self) -> Result<RecipientDelimiters, RestoreError> {
+        let stored = self.read(meta_query::setting(RecipientDelimiters::SETTING.to_owned()))?;
+        Ok(RecipientDelimiters::from_stored(stored.as_deref()))
     }
 
     /// Reads all records of a list.

@@ -11,7 +11,7 @@ use mailrook_store_api::{
     meta::{AccountRecord, PolicySubject, RecipientResolution, meta_list, meta_query},
     shard::TargetBinding,
 };
-use mailrook_types::{AccountId, Address};
+use mailrook_types::{AccountId, Address, RecipientDelimiters};
 
 use super::{account::AccountRestore, current_names::CurrentNames, error::RestoreError};
 
@@ -30,6 +30,8 @@ pub(super) enum Recipients {
 pub(super) struct Counterparts<'a> {
     restore: &'a AccountRestore<'a>,
     names: CurrentNames,
+    /// Recipient delimiters at the time of the backup.
+    delimiters: RecipientDelimiters,
     /// Backed-up targets of each alias, by its current lowercase address.
     aliases: OnceCell<HashMap<Address, Vec<Address>>>,
 }
@@ -39,6 +41,7 @@ impl<'a> Counterparts<'a> {
         Ok(Counterparts {
             restore,
             names: CurrentNames::load(restore.directory, restore.live)?,
+            delimiters: restore.directory.delimiters()?,
             aliases: OnceCell::new(),
         })
     }
@@ -82,17 +85,19 @@ impl<'a> Counterparts<'a> {
     /// Like [`Counterparts::bound_target`], for a target that the backup knows only by address.
     /// Remote addresses stay as they are, and so does an alias unless an account has replaced it.
     pub(super) fn target(&self, target: &Address) -> Result<Option<Address>, RestoreError> {
-        let Address { local, domain } = self.names.address(target);
-        let split = local.split_subaddress('+');
-        let split = split.map(|(user, detail)| (user, Some(detail.to_owned())));
-        for (local, subaddress) in [Some((local, None)), split].into_iter().flatten() {
-            let domain = domain.clone();
-            if let Some(record) = self.past_account(Address { local, domain })? {
+        let address = self.names.address(target);
+        let splits = self.delimiters.splits(&address).into_iter();
+        let splits = splits.map(|(user, detail)| (user, Some(detail.to_owned())));
+        for (user, subaddress) in [(address.clone(), None)].into_iter().chain(splits) {
+            if let Some(record) = self.past_account(user.clone())? {
                 return self.bound_target(&TargetBinding {
                     target: target.clone(),
                     account: record.id,
                     subaddress,
                 });
+            }
+            if !self.past_targets(&user)?.is_empty() {
+                break;
             }
         }
         let is_replaced =
@@ -167,14 +172,8 @@ impl<'a> Counterparts<'a> {
     /// Like [`Counterparts::live_alias`], but also finds accounts.
     pub(super) fn live_name(&self, address: &Address) -> Option<Address> {
         let (live, address) = (self.restore.live, self.normalized(address));
-        let base = address
-            .local
-            .split_subaddress('+')
-            .map(|(local, _)| Address {
-                local,
-                domain: address.domain.clone(),
-            });
-        let mut names = [Some(address), base].into_iter().flatten();
+        let users = self.delimiters.users(&address);
+        let mut names = [address].into_iter().chain(users);
         names.find(|name| live.account(name).is_some() || live.alias(name).is_some())
     }
 

@@ -98,6 +98,7 @@ impl CurrentNames {
                 RouteSource::CatchAll(domain) => RouteSource::CatchAll(self.domain(&domain)),
             },
             target: self.address(&route.target),
+            user: route.user,
         };
         Ok(past_routes(directory)?.into_iter().map(translate).collect())
     }

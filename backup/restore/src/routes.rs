@@ -6,8 +6,8 @@ use std::{
 };
 
 use mailrook_admin_api::{AdminRequest, PolicyState, RestoredSetting};
-use mailrook_store_api::meta::{AccountRecord, DomainRecord, PolicySubject, meta_list};
-use mailrook_types::{Address, Domain};
+use mailrook_store_api::meta::{AccountRecord, DomainRecord, PolicySubject, meta_list, meta_query};
+use mailrook_types::{Address, Domain, LocalPart};
 
 use super::{
     account::AccountRestore,
@@ -23,6 +23,8 @@ use super::{
 pub(super) struct Route {
     pub(super) from: RouteSource,
     pub(super) target: Address,
+    /// User of whom the target was a subaddress, in lowercase.
+    pub(super) user: Option<LocalPart>,
 }
 
 /// Recipients that a [`Route`] matches: an alias address, or a domain's unknown users.
@@ -118,13 +120,10 @@ impl Route {
     /// subaddress.
     pub(super) fn accounts(&self) -> Vec<Address> {
         let target = self.target.to_lowercase();
-        let base = target
-            .local
-            .split_subaddress('+')
-            .map(|(local, _)| Address {
-                local,
-                domain: target.domain.clone(),
-            });
+        let base = self.user.clone().map(|local| Address {
+            local,
+            domain: target.domain.clone(),
+        });
         [Some(target), base].into_iter().flatten().collect()
     }
 }
@@ -169,16 +168,32 @@ pub(super) fn past_domains(
 
 /// Returns all alias targets and catch-alls in the backup.
 pub(super) fn past_routes(directory: &DirectoryState<'_>) -> Result<Vec<Route>, RestoreError> {
-    let mut routes = Vec::new();
+    let (mut targets, mut aliases) = (Vec::new(), HashSet::new());
     for alias in directory.list(meta_list::aliases(None))? {
-        routes.extend(alias.targets.into_iter().map(|target| Route {
-            from: RouteSource::Alias(alias.address.clone()),
-            target,
-        }));
+        aliases.insert(alias.address.to_lowercase());
+        let from = RouteSource::Alias(alias.address);
+        targets.extend(
+            alias
+                .targets
+                .into_iter()
+                .map(|target| (from.clone(), target)),
+        );
     }
     for record in past_domains(directory)? {
         let from = RouteSource::CatchAll(record.domain);
-        routes.extend(record.catch_all.map(|target| Route { from, target }));
+        targets.extend(record.catch_all.map(|target| (from, target)));
+    }
+    let (delimiters, mut routes) = (directory.delimiters()?, Vec::new());
+    for (from, target) in targets {
+        let (mut name, mut user) = (target.to_lowercase(), None);
+        for shorter in delimiters.users(&name) {
+            if aliases.contains(&name) || directory.read(meta_query::account(name))?.is_some() {
+                break;
+            }
+            user = Some(shorter.local.clone());
+            name = shorter;
+        }
+        routes.push(Route { from, target, user });
     }
     Ok(routes)
 }

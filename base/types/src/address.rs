@@ -192,6 +192,17 @@ impl LocalPart {
         (!user.is_empty() && !detail.is_empty()).then(|| (LocalPart(user.into()), detail))
     }
 
+    /// Splits around the ASCII character at this offset. Neither half may be empty.
+    pub(crate) fn split_around(&self, at: usize) -> Option<(LocalPart, &str)> {
+        let (user, detail) = (self.0.get(..at)?, self.0.get(at + 1..)?);
+        (!user.is_empty() && !detail.is_empty()).then(|| (LocalPart(user.into()), detail))
+    }
+
+    /// Returns the character before `detail`, if this local part ends with it.
+    pub fn delimiter_before(&self, detail: &str) -> Option<char> {
+        self.0.strip_suffix(detail)?.chars().next_back()
+    }
+
     /// Returns the lower-case form, by which local parts are compared in hosted domains.
     #[must_use]
     pub fn to_lowercase(&self) -> LocalPart {

@@ -131,6 +131,8 @@ features! {
     Rollbacks = 15, "resuming backups after a rollback";
     LostBodies = 15, "passing over damaged mail in a move or catch-up";
     ContentDigests = 15, "comparing replicas by their decoded mail";
+    RecipientDelimiters = 15, "changing the recipient delimiter";
+    LmtpSockets = 15, "LMTP to a Unix socket";
 }
 
 impl Feature {

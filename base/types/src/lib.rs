@@ -9,6 +9,7 @@ mod address;
 mod address_pattern;
 mod call;
 mod date;
+mod delimiters;
 pub mod feature;
 mod flags;
 mod ids;
@@ -32,6 +33,7 @@ pub use address::{Address, AddressError, Domain, LocalPart, ReversePath};
 pub use address_pattern::{AddressPattern, RewriteTarget};
 pub use call::{Call, ReplyDecoder, UnexpectedReply};
 pub use date::Date;
+pub use delimiters::RecipientDelimiters;
 pub use feature::{Feature, FeatureDisabled};
 pub use flags::{FlagUpdate, Flags, Keyword, KeywordError, SystemFlags};
 pub use ids::{

@@ -19,8 +19,9 @@ use mailrook_sieve::{
 use mailrook_store_api::{
     StoreError,
     shard::{MailboxInfo, TrackingId},
+    subaddress_owner_with,
 };
-use mailrook_types::{MailboxName, ReversePath, SpecialUse};
+use mailrook_types::{MailboxName, RecipientDelimiters, ReversePath, SpecialUse};
 use tokio::time::timeout;
 
 use crate::{
@@ -46,6 +47,8 @@ struct Job {
     from: String,
     to: String,
     other_to: Vec<String>,
+    delimiters: String,
+    recipient_user: String,
     auth: Option<String>,
     host: String,
     domain: String,
@@ -63,7 +66,15 @@ impl Attempt<'_> {
         chain: &Arc<Chain>,
         knowledge: &mut Knowledge,
     ) -> Result<Option<Outcome>, StoreError> {
-        let job = Arc::new(self.job(chain));
+        let mut job = self.job(chain);
+        if chain
+            .scripts
+            .iter()
+            .any(|entry| entry.script.may_split_addresses())
+        {
+            Box::pin(self.read_delimiters(&mut job)).await?;
+        }
+        let job = Arc::new(job);
         let mut facts = Facts::default();
         let (mut mailboxes, mut is_first) = (None, true);
         let mut needs_body = chain.scripts.iter().any(|entry| entry.script.needs_body());
@@ -97,6 +108,23 @@ impl Attempt<'_> {
         }
     }
 
+    /// Fills in what `:user` and `:detail` need to split the recipient as the directory did.
+    async fn read_delimiters(&self, job: &mut Job) -> Result<(), StoreError> {
+        let directory = &*self.service.dependencies.directory;
+        let delimiters = directory.recipient_delimiters().await?;
+        job.delimiters = delimiters.chars().collect();
+        if delimiters != RecipientDelimiters::default() {
+            let to = self.recipient.envelope_to;
+            let owner = subaddress_owner_with(directory, to, delimiters).await?;
+            let user = owner.as_ref().unwrap_or(to).local.as_str();
+            // A catch-all's recipient has no owner, but can still have a `+detail`.
+            if !(delimiters.contains('+') && user.contains('+')) {
+                user.clone_into(&mut job.recipient_user);
+            }
+        }
+        Ok(())
+    }
+
     fn job(&self, chain: &Arc<Chain>) -> Job {
         let mut limits = self.service.dependencies.store.run_limits();
         // A limit of zero applies only to users' scripts, not the site's, so `plan` enforces it.
@@ -115,6 +143,8 @@ impl Attempt<'_> {
             other_to: (self.recipient.other_envelope_to.iter())
                 .map(ToString::to_string)
                 .collect(),
+            delimiters: String::new(),
+            recipient_user: String::new(),
             auth: self.mail.submitter.map(ToString::to_string),
             host: self.service.dependencies.hostname.to_string(),
             domain: self.recipient.owner.domain.to_string(),
@@ -245,7 +275,8 @@ impl Job {
                 zone: self.zone,
                 spam_percent: self.spam_percent,
                 items: &items,
-                ..Environment::default()
+                subaddress_separators: &self.delimiters,
+                recipient_user: &self.recipient_user,
             },
             limits,
             trace: false,

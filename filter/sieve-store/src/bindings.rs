@@ -9,13 +9,11 @@ use std::collections::BTreeMap;
 use mailrook_store_api::{
     StoreError,
     shard::{SieveChange, TargetBinding},
+    subaddress_owner,
 };
 use mailrook_types::{AccountId, Address, Feature};
 
 use crate::{Forwarding, SieveError, SieveStore};
-
-/// Separator of `user+mailbox`.
-const SUBADDRESS_SEPARATOR: char = '+';
 
 /// Forwarding as it works at present.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,7 +40,13 @@ impl SieveStore {
         let Some(record) = self.directory.account_by_id(binding.account).await? else {
             return Ok(None);
         };
-        let current = binding.address_of(record.address);
+        let mut current = binding.address_of(record.address.clone());
+        // After a rename or a change of delimiters, the subaddress may be someone else's address.
+        if binding.subaddress.is_some()
+            && subaddress_owner(&*self.directory, &current).await?.as_ref() != Some(&record.address)
+        {
+            current = record.address;
+        }
         let canonical = match target.domain == current.domain {
             true => target.clone(),
             false => self.directory.canonical_address(target).await?,
@@ -140,20 +144,15 @@ impl SieveStore {
         {
             return Ok(None);
         }
-        let Address { local, domain } = directory.canonical_address(&target).await?;
-        let split = local.split_subaddress(SUBADDRESS_SEPARATOR);
-        let split = split.map(|(user, detail)| (user, Some(detail.to_owned())));
-        for (local, subaddress) in [Some((local, None)), split].into_iter().flatten() {
-            let domain = domain.clone();
-            let found = directory.account_by_address(&Address { local, domain });
-            if let Some(record) = found.await? {
-                return Ok(Some(TargetBinding {
-                    target,
-                    account: record.id,
-                    subaddress,
-                }));
-            }
-        }
-        Ok(None)
+        let address = directory.canonical_address(&target).await?;
+        let owner = subaddress_owner(&**directory, &address).await?;
+        let user = owner.as_ref().unwrap_or(&address);
+        let detail = address.local.as_str().get(user.local.as_str().len() + 1..);
+        let record = directory.account_by_address(user).await?;
+        Ok(record.map(|record| TargetBinding {
+            target,
+            account: record.id,
+            subaddress: detail.map(str::to_owned),
+        }))
     }
 }

@@ -72,15 +72,24 @@ impl Address {
     }
 
     /// Returns a part, if the address has it.
-    pub fn part(&self, part: AddressPart, separators: &str) -> Option<&[u8]> {
+    pub fn part(&self, part: AddressPart, separators: &str, user: &str) -> Option<&[u8]> {
         let local = self.local.as_deref();
         let is_separator = |byte: &u8| separators.as_bytes().contains(byte);
+        let user_len = |local: &[u8]| match local.split_at_checked(user.len()) {
+            Some((name, rest))
+                if name.eq_ignore_ascii_case(user.as_bytes())
+                    && rest.first().is_none_or(is_separator) =>
+            {
+                name.len()
+            }
+            _ => local.iter().position(is_separator).unwrap_or(local.len()),
+        };
         match part {
             AddressPart::All => Some(&self.all),
             AddressPart::LocalPart => local,
             AddressPart::Domain => self.domain.as_deref(),
-            AddressPart::User => local?.splitn(2, is_separator).next(),
-            AddressPart::Detail => local?.splitn(2, is_separator).nth(1),
+            AddressPart::User => local?.get(..user_len(local?)),
+            AddressPart::Detail => local?.get(user_len(local?) + 1..),
         }
     }
 }

@@ -90,6 +90,8 @@ pub struct Environment<'a> {
     pub spam_percent: Option<u8>,
     /// Characters that each separate user from detail (RFC 5233); `+` by default.
     pub subaddress_separators: &'a str,
+    /// Local part of the recipient's account or alias. A separator within it starts no detail.
+    pub recipient_user: &'a str,
     /// Items of RFC 5183 §4.1, such as `domain`, `host` and `remote-ip`. The items `name`,
     /// `version`, `location` and `phase` have defaults.
     pub items: &'a [(&'a str, &'a str)],
@@ -102,6 +104,7 @@ impl Default for Environment<'_> {
             zone: Tz::UTC,
             spam_percent: None,
             subaddress_separators: "+",
+            recipient_user: "",
             items: &[],
         }
     }

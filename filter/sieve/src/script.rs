@@ -36,6 +36,7 @@ pub struct Script {
     pub(crate) notified: Vec<String>,
     pub(crate) has_computed_target: bool,
     pub(crate) needs_body: bool,
+    pub(crate) uses_subaddress: bool,
     pub(crate) memory_bytes: usize,
 }
 
@@ -71,6 +72,11 @@ impl Script {
     /// True if the script may read more than the header. The scripts that it includes do not count.
     pub fn needs_body(&self) -> bool {
         self.needs_body
+    }
+
+    /// True if the script tests `:user` or `:detail`, or includes a script that might.
+    pub fn may_split_addresses(&self) -> bool {
+        self.uses_subaddress || !self.includes().is_empty()
     }
 
     /// Estimates the memory held, as a weight for caches.

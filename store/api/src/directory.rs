@@ -4,7 +4,7 @@ use mailrook_meta::{
     AccountRecord, BackendRecord, DomainRecord, LoginAccount, LoginTarget, MetaAnswer, MetaCommand,
     MetaQuery, MetaReply, RecipientResolution, meta_list, meta_query,
 };
-use mailrook_types::{AccountId, Address, Domain, LocalPart};
+use mailrook_types::{AccountId, Address, Domain, LocalPart, RecipientDelimiters};
 
 use crate::{DirectoryCalls, StoreFuture};
 
@@ -38,6 +38,12 @@ pub trait AccountDirectory: Send + Sync + 'static {
     fn text_setting<'a>(&'a self, name: &str) -> StoreFuture<'a, Option<String>> {
         let value = self.setting(name);
         Box::pin(async move { Ok(value.await?.and_then(|value| String::from_utf8(value).ok())) })
+    }
+
+    /// Reads the characters that start a subaddress.
+    fn recipient_delimiters(&self) -> StoreFuture<'_, RecipientDelimiters> {
+        let stored = self.setting(RecipientDelimiters::SETTING);
+        Box::pin(async move { Ok(RecipientDelimiters::from_stored(stored.await?.as_deref())) })
     }
 
     /// Looks up an account by ID; `None` if it was removed.

@@ -48,6 +48,7 @@ mod sharing_owners;
 pub mod site_domain;
 mod stall_observer;
 mod subaddress;
+mod subaddress_owner;
 pub mod table_ids;
 mod thread_keys;
 mod transmission_begin;
@@ -81,6 +82,7 @@ pub use shared_barrier::{Leadership, SharedBarrier};
 pub use shared_tables::SharedTables;
 pub use sharing_owners::{SHARING_OWNERS_MAX, ShareAudience, SharingOwners};
 pub use stall_observer::{StallObserver, current_stall_observer, with_stall_observer};
+pub use subaddress_owner::{canonical_recipient, subaddress_owner, subaddress_owner_with};
 pub use transmission_begin::TransmissionBegin;
 pub use uploaded_files::{UploadError, UploadedFile, UploadedFiles};
 

@@ -1,7 +1,8 @@
 //! Resolution of an address to its recipients.
 //!
 //! An address in an alias domain maps to the same local part in the primary domain. Then the first
-//! match wins: an account or alias with exactly this address; `user` for `user+mailbox`; the
+//! match wins: an account or alias with exactly this address; the longest existing `user` for
+//! `user+mailbox`, with any of the site's recipient delimiters; the
 //! domain's back end; `postmaster` and `abuse`, which exist in every domain (RFC 5321 §4.5.1,
 //! RFC 2142); the domain's catch-all. Mail for a `postmaster` that is neither account nor alias
 //! goes to the address in the setting [`SETTING_POSTMASTER`], else to the domain's oldest account,
@@ -19,7 +20,7 @@ use mailrook_types::{AccountId, Address, LocalPart, MailboxName};
 use crate::{
     AccountHome, AccountRecord, AliasRecord, DomainRecord, ExternalRecipient, LocalRecipient,
     RecipientResolution, key,
-    tables::{SUBADDRESS_SEPARATOR, Tables, in_domain},
+    tables::{Tables, in_domain},
 };
 
 /// Setting with the recipient for every `postmaster` that is neither account nor alias.
@@ -178,7 +179,12 @@ impl ExpandedAddresses {
         }
     }
 
-    fn add_account(&mut self, record: AccountRecord, mailbox: Option<MailboxName>) {
+    fn add_account(
+        &mut self,
+        record: AccountRecord,
+        mailbox: Option<MailboxName>,
+        delimiter: Option<char>,
+    ) {
         match record.home.external() {
             None => self.accounts.push(LocalRecipient {
                 account: record.id,
@@ -187,7 +193,7 @@ impl ExpandedAddresses {
                 mailbox,
             }),
             Some(home) => self.external.push(ExternalRecipient {
-                address: with_subaddress(record.address, mailbox),
+                address: with_subaddress(record.address, mailbox, delimiter),
                 account: Some(record.id),
                 backend: home.backend.clone(),
                 is_switching: matches!(record.home, AccountHome::Switching(_)),
@@ -265,7 +271,12 @@ fn expand_until(
         let (targets, detail) = match address_meaning(tables, domain, &address, rules)? {
             AddressMeaning::Account(record, own_detail) => {
                 if accounts.insert(record.id) {
-                    found.add_account(*record, own_detail.or(detail));
+                    let mailbox = own_detail.or(detail);
+                    let delimiter = match mailbox.as_ref().filter(|_| !record.home.is_here()) {
+                        Some(name) => onward_delimiter(tables, &address, name)?,
+                        None => None,
+                    };
+                    found.add_account(*record, mailbox, delimiter);
                 }
                 continue;
             }
@@ -296,6 +307,19 @@ fn expand_until(
     Ok(found)
 }
 
+/// Delimiter with which a back end gets a subaddress: the sender's, unless an alias lies in between.
+fn onward_delimiter(
+    tables: Tables<'_>,
+    address: &Address,
+    detail: &MailboxName,
+) -> Result<Option<char>, KvError> {
+    let delimiters = tables.delimiters()?;
+    let used = address.local.delimiter_before(detail.as_str());
+    Ok(used
+        .filter(|c| delimiters.contains(*c))
+        .or(delimiters.preferred()))
+}
+
 /// Resolves an address of the primary domain `domain` by one step.
 fn address_meaning(
     tables: Tables<'_>,
@@ -307,12 +331,13 @@ fn address_meaning(
         return Ok(step);
     }
     let mut user = address.clone();
-    if let Some((local, detail)) = address.local.split_subaddress(SUBADDRESS_SEPARATOR) {
+    let delimiters = tables.delimiters()?.in_domain(domain.backend.is_some());
+    for (base, detail) in delimiters.splits(address) {
         // Invalid names mean INBOX, and so do names that older versions could not decode from a
         // shard's Raft log.
         let mailbox = MailboxName::parse(detail).ok();
         let mailbox = mailbox.filter(|name| !name.has_wildcards());
-        user.local = local;
+        user = base;
         if let Some(step) = exact(tables, &domain, &user, mailbox)? {
             return Ok(step);
         }
@@ -333,10 +358,16 @@ fn address_meaning(
 }
 
 /// Appends a mailbox name as a subaddress, if the result is a valid address that routes nowhere else.
-pub fn with_subaddress(address: Address, mailbox: Option<MailboxName>) -> Address {
+pub fn with_subaddress(
+    address: Address,
+    mailbox: Option<MailboxName>,
+    delimiter: Option<char>,
+) -> Address {
     let user = address.local.as_str();
     let mailbox = mailbox.filter(|name| !name.as_str().contains(ROUTING_OPERATORS));
-    let local = mailbox.map(|mailbox| format!("{user}{SUBADDRESS_SEPARATOR}{mailbox}"));
+    let local = delimiter
+        .zip(mailbox)
+        .map(|(delimiter, mailbox)| format!("{user}{delimiter}{mailbox}"));
     match local.and_then(|local| LocalPart::parse(&local).ok()) {
         Some(local) => Address { local, ..address },
         None => address,

@@ -94,7 +94,9 @@ impl TargetBinding {
     /// Returns the target's address, given the account's.
     pub fn address_of(&self, mut account: Address) -> Address {
         if let Some(detail) = &self.subaddress
-            && let Ok(local) = LocalPart::parse_lenient(&format!("{}+{detail}", account.local))
+            && let Some(delimiter) = self.target.local.delimiter_before(detail).or(Some('+'))
+            && let Ok(local) =
+                LocalPart::parse_lenient(&format!("{}{delimiter}{detail}", account.local))
         {
             account.local = local;
         }

@@ -48,6 +48,7 @@ pub(super) fn fetch_directory(
     let config = context.config().ok();
     Ok(Directory {
         domains: domains.collect(),
+        delimiters: context.ask_all(crate::delimiter::fetch)?,
         accounts: accounts.chain(added).collect(),
         aliases: aliases.collect(),
         forwarding_targets_max: config.map(|config| config.sieve.redirects_max),

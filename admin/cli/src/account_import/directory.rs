@@ -8,7 +8,7 @@ use mailrook_admin_api::{
     ImportOutcome,
     ImportResult::{Added, Failed, Skipped, Unchanged, Updated},
 };
-use mailrook_types::{Address, Domain};
+use mailrook_types::{Address, Domain, RecipientDelimiters};
 
 use super::{Entry, failed};
 
@@ -23,6 +23,7 @@ const UNKNOWN: &str = "no such account or alias";
 #[derive(Default)]
 pub(super) struct Directory {
     pub(super) domains: HashMap<Domain, DomainState>,
+    pub(super) delimiters: RecipientDelimiters,
     pub(super) accounts: HashSet<Address>,
     pub(super) aliases: HashMap<Address, Vec<Address>>,
     /// Sender addresses, each with a grantee.
@@ -120,11 +121,15 @@ impl Directory {
         if let Some(primary) = domain.and_then(|known| known.alias_of.clone()) {
             exact.domain = primary;
         }
+        let has_backend = self
+            .domains
+            .get(&exact.domain)
+            .is_some_and(|of| of.has_backend);
         let mut user = exact.clone();
-        if !self.exists(&exact)
-            && let Some((local, _)) = exact.local.split_subaddress('+')
-        {
-            user.local = local;
+        for shorter in self.delimiters.in_domain(has_backend).users(&exact) {
+            if !self.exists(&user) {
+                user = shorter;
+            }
         }
         [exact, user]
     }

@@ -1,15 +1,18 @@
 //! The account that a dry run simulates: a new account, plus the mailboxes given with `--mailbox`.
 
 use mailrook_sieve::{Question, Store};
-use mailrook_types::{Address, MailboxName, SpecialUse};
+use mailrook_types::{Address, MailboxName, RecipientDelimiters, SpecialUse};
 
-use super::spam::SpamStatus;
+use super::{Arguments, spam::SpamStatus};
 
 /// Mailboxes and address of the recipient.
 pub(super) struct AssumedAccount<'a> {
     /// Mailboxes in addition to those of a new account. If empty, the account's mailboxes are
     /// treated as unknown.
     listed: &'a [MailboxName],
+    /// Detail of the recipient, if that is a subaddress.
+    detail: Option<&'a str>,
+    pub delimiters: RecipientDelimiters,
     /// Address in `RCPT TO`.
     pub recipient: &'a Address,
     /// Spam verdict for the account's copy of the message.
@@ -25,9 +28,16 @@ pub(super) struct Target {
 }
 
 impl<'a> AssumedAccount<'a> {
-    pub(super) fn new(listed: &'a [MailboxName], recipient: &'a Address, spam: SpamStatus) -> Self {
+    pub(super) fn new(arguments: &'a Arguments, recipient: &'a Address, spam: SpamStatus) -> Self {
+        let (owner, splits) = (
+            arguments.to.to_lowercase(),
+            arguments.delimiter.splits(recipient),
+        );
+        let own = splits.iter().find(|(user, _)| user.to_lowercase() == owner);
         AssumedAccount {
-            listed,
+            listed: &arguments.mailbox,
+            detail: own.or(splits.last()).map(|(_, detail)| *detail),
+            delimiters: arguments.delimiter,
             recipient,
             spam,
         }
@@ -89,15 +99,11 @@ impl<'a> AssumedAccount<'a> {
         if self.spam.is_spam {
             return "Junk";
         }
-        let named = self
-            .recipient
-            .local
-            .split_subaddress('+')
-            .and_then(|(_, detail)| {
-                let names = || self.listed.iter().map(MailboxName::as_str);
-                let exact = names().find(|name| *name == detail);
-                exact.or_else(|| names().find(|name| name.to_lowercase() == detail.to_lowercase()))
-            });
+        let named = self.detail.and_then(|detail| {
+            let names = || self.listed.iter().map(MailboxName::as_str);
+            let exact = names().find(|name| *name == detail);
+            exact.or_else(|| names().find(|name| name.to_lowercase() == detail.to_lowercase()))
+        });
         named.unwrap_or("INBOX")
     }
 }

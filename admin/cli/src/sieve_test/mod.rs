@@ -12,7 +12,7 @@ use chrono::Utc;
 use clap::Args;
 use mailrook_sieve::{ChainEntry, Envelope, Facts, Input, Message, Need, Outcome, Run, Script, Tz};
 use mailrook_sieve_mail::{SenderTrust, Trigger};
-use mailrook_types::{Address, MailboxName, ReversePath, Timestamp};
+use mailrook_types::{Address, MailboxName, RecipientDelimiters, ReversePath, Timestamp};
 
 use self::{
     account::AssumedAccount,
@@ -45,6 +45,9 @@ pub struct Arguments {
     /// Envelope recipient, if it was an alias or a subaddress
     #[arg(long = "recipient", alias = "original-to", value_name = "ADDRESS", value_parser = parse_address)]
     original_to: Option<Address>,
+    /// Recipient delimiters, as shown by `mailrook domain delimiter`
+    #[arg(long, value_name = "CHARACTERS", default_value = "+", value_parser = RecipientDelimiters::parse)]
+    delimiter: RecipientDelimiters,
     /// Mailbox that exists besides INBOX, Archive, Drafts, Junk, Sent and Trash (repeatable)
     #[arg(long, value_name = "NAME", value_parser = MailboxName::parse)]
     mailbox: Vec<MailboxName>,
@@ -104,7 +107,7 @@ fn test(
         id: &raw,
         now,
     };
-    let account = AssumedAccount::new(&arguments.mailbox, recipient, spam);
+    let account = AssumedAccount::new(arguments, recipient, spam);
     let outcome =
         evaluate(arguments, &script, &message, &trigger, &account).map_err(run_failure)?;
     report.actions = effects::describe(&outcome.actions, &message, &trigger, &account);
@@ -136,10 +139,13 @@ fn evaluate(
     };
     let domain = trigger.owner.domain.as_str();
     let items = [("domain", domain), ("host", domain)];
+    let delimiters = String::from_iter(arguments.delimiter.chars());
     let mut input = Input::new(message, envelope, trigger.now.as_secs());
     input.environment.items = &items;
     input.environment.zone = arguments.time_zone;
     input.environment.spam_percent = account.spam.percent;
+    input.environment.subaddress_separators = &delimiters;
+    input.environment.recipient_user = trigger.owner.local.as_str();
     input.trace = true;
     let name = arguments.script.display().to_string();
     let beside_script = arguments.script.parent().unwrap_or(Path::new("."));

@@ -6,7 +6,7 @@
 use std::collections::{HashMap, HashSet};
 
 use mailrook_store_api::{DirectoryCalls, meta::meta_list};
-use mailrook_types::{Address, Domain};
+use mailrook_types::{Address, Domain, RecipientDelimiters};
 
 use super::ScopedHandler;
 use crate::request_handler::AdminError;
@@ -25,9 +25,10 @@ impl ScopedHandler<'_> {
     /// True if the address is in too many groups for its rights to be known. Always false for a
     /// site-wide scope, whose roles cannot add aliases.
     pub(super) async fn has_too_many_groups(&self, address: &Address) -> Result<bool, AdminError> {
-        let read = || Box::pin(self.groups_by_member());
+        let delimiters = self.handler.directory.recipient_delimiters().await?;
+        let read = || Box::pin(self.groups_by_member(delimiters));
         let groups = self.cache.memberships.get_or_try_init(read).await?;
-        let start = self.member(address);
+        let start = self.member(address, delimiters);
         let (mut pending, mut seen, mut memberships) = (vec![&start], HashSet::new(), 0);
         while let Some(member) = pending.pop() {
             if let Some(found) = groups.get(member).filter(|_| seen.insert(member)) {
@@ -38,7 +39,10 @@ impl ScopedHandler<'_> {
         Ok(memberships > MEMBERSHIPS_MAX)
     }
 
-    async fn groups_by_member(&self) -> Result<Memberships, AdminError> {
+    async fn groups_by_member(
+        &self,
+        delimiters: RecipientDelimiters,
+    ) -> Result<Memberships, AdminError> {
         let mut groups = Memberships::new();
         let domains = Vec::from_iter(self.scope.records().map(|of| of.domain.clone()));
         for domain in domains {
@@ -49,8 +53,8 @@ impl ScopedHandler<'_> {
             while let Some(page) = aliases.next_page().await? {
                 for alias in &page {
                     for target in &alias.targets {
-                        let of_target = groups.entry(self.member(target)).or_default();
-                        of_target.push(self.member(&alias.address));
+                        let of_target = groups.entry(self.member(target, delimiters)).or_default();
+                        of_target.push(self.member(&alias.address, delimiters));
                     }
                 }
             }
@@ -58,9 +62,13 @@ impl ScopedHandler<'_> {
         Ok(groups)
     }
 
-    fn member(&self, address: &Address) -> Member {
+    fn member(&self, address: &Address, delimiters: RecipientDelimiters) -> Member {
         let local = address.local.to_lowercase();
-        let user = local.as_str().split('+').next().unwrap_or_default();
+        let user = local
+            .as_str()
+            .split(|c: char| delimiters.contains(c))
+            .next()
+            .unwrap_or_default();
         (user.to_owned(), self.scope.primary_domain(&address.domain))
     }
 }

@@ -138,9 +138,13 @@ impl PathSearch<'_> {
         if let Some(targets) = aliases.targets.get(&address) {
             return Ok(targets.clone());
         }
-        if let Some((local, _)) = address.local.split_subaddress('+') {
-            let domain = address.domain.clone();
-            return Ok(vec![Address { local, domain }]);
+        let users = handler
+            .directory
+            .recipient_delimiters()
+            .await?
+            .users(&address);
+        if !users.is_empty() {
+            return Ok(users);
         }
         if domain.backend.is_some() {
             return Ok(Vec::new());
@@ -191,11 +195,11 @@ impl PathSearch<'_> {
         };
         let listing = meta_list::aliases(Some(domain.clone()));
         let mut found = DomainAliases::default();
+        let delimiters = self.scoped.handler.directory.recipient_delimiters().await?;
         for alias in self.scoped.handler.directory.list(listing).all().await? {
             let address = alias.address.to_lowercase();
-            if let Some((local, _)) = address.local.split_subaddress('+') {
-                let domain = domain.clone();
-                let of_user = found.subaddresses.entry(Address { local, domain });
+            for user in delimiters.users(&address) {
+                let of_user = found.subaddresses.entry(user);
                 of_user.or_default().push(address.clone());
             }
             found.targets.insert(address, alias.targets);

@@ -154,9 +154,8 @@ impl ScopedHandler<'_> {
         if let Some(privilege) = mail.addresses.get(address) {
             return Ok(Some(Reach::Mail(*privilege)));
         }
-        if let Some((local, _)) = address.local.split_subaddress('+') {
-            let domain = address.domain.clone();
-            let user = Address { local, domain };
+        let delimiters = self.handler.directory.recipient_delimiters().await?;
+        for user in delimiters.users(address) {
             let held = self.privilege_of(&user).await?;
             if let Some(privilege) = held.or(mail.addresses.get(&user).copied()) {
                 return Ok(Some(Reach::Subaddress(privilege)));

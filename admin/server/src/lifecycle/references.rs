@@ -11,7 +11,7 @@ use mailrook_store_api::{
     policies,
     shard::QueuedRecipient,
 };
-use mailrook_types::{Address, Domain};
+use mailrook_types::{Address, Domain, RecipientDelimiters};
 
 use super::forwardings::unchecked_after;
 use crate::request_handler::{AdminError, RequestHandler};
@@ -72,7 +72,8 @@ impl RequestHandler {
         for address in addresses {
             names.extend(self.address_in_all_domains(address).await?);
         }
-        let is_named = |address: &Address| is_among(&names, address);
+        let delimiters = self.directory.recipient_delimiters().await?;
+        let is_named = |address: &Address| is_among(&names, address, delimiters);
         let mut found = Vec::new();
         for rule in policies::list::<Rule>(&*self.directory, None).await? {
             let (id, conditions) = (&rule.value.id, &rule.value.conditions);
@@ -143,10 +144,11 @@ impl RequestHandler {
             let record = self.directory.account_by_address(&canonical).await?;
             accounts.extend(record.map(|record| (record.id, address)));
         }
+        let delimiters = self.directory.recipient_delimiters().await?;
         let account_of = |to: &QueuedRecipient| to.target.as_ref().map(|target| target.account);
         let selects = |to: &QueuedRecipient| match account_of(to) {
             Some(account) => accounts.iter().any(|(id, _)| *id == account),
-            None => is_among(&names, &to.address),
+            None => is_among(&names, &to.address, delimiters),
         };
         let queued = self.find_queued_mail(None, &selects).await;
         for (id, address) in &accounts {
@@ -264,13 +266,13 @@ pub(super) fn is_acl_group(key: &PolicyKey) -> bool {
 }
 
 /// True for one of the lower-case `names`, with or without a subaddress.
-fn is_among(names: &HashSet<Address>, address: &Address) -> bool {
-    let mut address = address.to_lowercase();
-    let is_exact = names.contains(&address);
-    if let Some((user, _)) = address.local.split_subaddress('+') {
-        address.local = user;
-    }
-    is_exact || names.contains(&address)
+fn is_among(names: &HashSet<Address>, address: &Address, delimiters: RecipientDelimiters) -> bool {
+    let address = address.to_lowercase();
+    names.contains(&address)
+        || delimiters
+            .users(&address)
+            .iter()
+            .any(|user| names.contains(user))
 }
 
 fn shorten(lines: &mut Vec<String>) {

@@ -6,7 +6,7 @@ use mailrook_rules::{
     RuleMatcher, SenderProof,
 };
 use mailrook_smtp_server::header_authors;
-use mailrook_store_api::{meta::RecipientResolution, policies};
+use mailrook_store_api::{canonical_recipient, meta::RecipientResolution, policies};
 use mailrook_types::{AccountId, Address, ReversePath, Timestamp};
 
 use super::info::{ScopeNames, rule_info};
@@ -28,7 +28,7 @@ impl RequestHandler {
             None => None,
         };
         let targets = self.test_targets(recipient, user.is_some()).await?;
-        let canonical = directory.canonical_address(recipient).await?;
+        let canonical = canonical_recipient(directory, recipient).await?;
         let sender = (test.sender.clone()).map_or(ReversePath::Null, ReversePath::Address);
         let writer = match &user {
             Some(user) => AliasSender::User(user.id, &user.address),

@@ -6,12 +6,9 @@ use mailrook_store_api::{
     meta::{ExternalRecipient, LocalRecipient, RecipientResolution, with_subaddress},
     shard::LocalTarget,
 };
-use mailrook_types::{AccountId, Address, Feature, MailboxName, ReversePath};
+use mailrook_types::{AccountId, Address, Feature, MailboxName, RecipientDelimiters, ReversePath};
 
 use crate::delivery::Attempt;
-
-/// Separator of `user+mailbox`, as in the directory.
-const SUBADDRESS_SEPARATOR: char = '+';
 
 /// Address to queue a copy for, with its account if it has one.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,12 +32,15 @@ impl Target {
         alias: Option<&Address>,
         accounts: Vec<LocalRecipient>,
         external: Vec<ExternalRecipient>,
+        delimiters: RecipientDelimiters,
     ) -> Vec<Target> {
         let accounts = accounts.into_iter().map(|to| Target {
             account: Some(to.account),
-            address: match alias.filter(|alias| named_mailbox(alias) == to.mailbox) {
+            address: match alias
+                .filter(|alias| names_mailbox(alias, to.mailbox.as_ref(), delimiters))
+            {
                 Some(alias) => alias.clone(),
-                None => with_subaddress(to.address, to.mailbox),
+                None => with_subaddress(to.address, to.mailbox, delimiters.preferred()),
             },
         });
         let external = external.into_iter().map(|to| Target {
@@ -71,7 +71,28 @@ impl Attempt<'_> {
         if accounts.len() + external.len() > 1 && !self.has_custody().await? {
             return Ok(vec![Target::by_address(address.clone())]);
         }
-        Ok(Target::members(Some(address), accounts, external))
+        let delimiters = self.delimiters_for(&accounts).await?;
+        Ok(Target::members(
+            Some(address),
+            accounts,
+            external,
+            delimiters,
+        ))
+    }
+
+    /// Reads the recipient delimiters, unless none of the accounts is reached by a subaddress.
+    pub(super) async fn delimiters_for(
+        &self,
+        accounts: &[LocalRecipient],
+    ) -> Result<RecipientDelimiters, StoreError> {
+        if accounts.iter().all(|to| to.mailbox.is_none()) {
+            return Ok(RecipientDelimiters::default());
+        }
+        self.service
+            .dependencies
+            .directory
+            .recipient_delimiters()
+            .await
     }
 
     /// Returns the targets for one recipient of a reply or notification.
@@ -106,9 +127,17 @@ impl Attempt<'_> {
     }
 }
 
-fn named_mailbox(address: &Address) -> Option<MailboxName> {
-    let (_, detail) = address.local.split_subaddress(SUBADDRESS_SEPARATOR)?;
-    MailboxName::parse(detail).ok()
+fn names_mailbox(
+    address: &Address,
+    mailbox: Option<&MailboxName>,
+    delimiters: RecipientDelimiters,
+) -> bool {
+    let splits = delimiters.splits(address).into_iter();
+    let mut named = splits.filter_map(|(_, detail)| MailboxName::parse(detail).ok());
+    match mailbox {
+        Some(mailbox) => named.any(|name| name == *mailbox),
+        None => named.next().is_none(),
+    }
 }
 
 pub(super) fn may_be_srs(address: &Address) -> bool {

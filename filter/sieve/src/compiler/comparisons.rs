@@ -97,6 +97,7 @@ impl Compiler<'_> {
             _ => return self.match_option(tag, arguments, &mut options.matching),
         };
         if let Some(extension) = extension {
+            self.script.uses_subaddress |= extension == "subaddress";
             self.need_for_tag(extension, arguments)?;
         }
         match tag {

@@ -262,7 +262,7 @@ impl<'i> Interpreter<'i, '_> {
         part: AddressPart,
         search: &mut Search<'_>,
     ) -> Fallible<()> {
-        let len = |part| address.part(part, "").map_or(0, <[u8]>::len);
+        let len = |part| address.part(part, "", "").map_or(0, <[u8]>::len);
         let is_split = matches!(part, AddressPart::User | AddressPart::Detail);
         self.budget.charge(
             OPERATION_STEPS / 10
@@ -272,7 +272,12 @@ impl<'i> Interpreter<'i, '_> {
                     0
                 },
         )?;
-        match address.part(part, self.round.input.environment.subaddress_separators) {
+        let environment = &self.round.input.environment;
+        match address.part(
+            part,
+            environment.subaddress_separators,
+            environment.recipient_user,
+        ) {
             Some(value) => search.offer(value),
             None => Ok(()),
         }

@@ -210,9 +210,22 @@ async fn resolve_account(
     }
     let record = account_record(directory, account).await?;
     // An account's own name may contain the separator.
-    let subaddress = address.local.split_subaddress(SUBADDRESS_SEPARATOR);
+    let delimiters = directory.recipient_delimiters().await;
+    let splits = delimiters
+        .map_err(|error| store_error_result(&error))?
+        .splits(address);
+    let own = splits
+        .iter()
+        .find(|(user, _)| user.local == record.address.local);
+    // A copy is queued with `+` if the site has no delimiter, or if the directory was unavailable.
+    let with_plus = address
+        .local
+        .split_subaddress(SUBADDRESS_SEPARATOR)
+        .map(|(_, name)| name);
+    let subaddress =
+        (own.map(|split| split.1).or(with_plus)).or(splits.first().map(|split| split.1));
     let subaddress = subaddress.filter(|_| address.local != record.address.local);
-    let mailbox = subaddress.and_then(|(_, name)| MailboxName::parse(name).ok());
+    let mailbox = subaddress.and_then(|name| MailboxName::parse(name).ok());
     let mailbox = mailbox.filter(|name| !name.has_wildcards());
     Ok(AddressTargets::of_account(record, mailbox))
 }

@@ -10,6 +10,7 @@ use mailrook_store_api::{
     meta::{PolicyKey, PolicyKind, PolicySubject},
     policies::{Policy, Stored},
     shard::QueuedEnvelope,
+    subaddress_owner,
 };
 use mailrook_types::{AccountId, Address, Domain, LocalPart, ReversePath};
 use serde::{Deserialize, Serialize};
@@ -194,8 +195,12 @@ impl RelayIndex {
         }
         let (mut locals, mut domains) = (Vec::new(), Vec::new());
         if let ReversePath::Address(sender) = &envelope.reverse_path {
-            let Address { local, domain } = sender.to_lowercase();
+            let sender = sender.to_lowercase();
+            let owner = subaddress_owner(directory, &sender).await?;
+            let Address { local, domain } = sender;
+            // A remote sender has no owner here.
             let user = local.split_subaddress('+').map(|(user, _)| user);
+            let user = owner.map(|owner| owner.local).or(user);
             locals = [local].into_iter().chain(user).collect();
             let primary = directory.canonical_domain(&domain).await?;
             domains = vec![domain, primary];

@@ -6,11 +6,12 @@ use mailrook_mime::{parse_address_list, parse_header_fields, unfold};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{PolicySubject, RecipientResolution},
+    subaddress_owner,
 };
 use mailrook_types::{AccountId, Address, Domain, ReversePath};
 
 use crate::{
-    delivery::{DeliveryContext, outgoing::SUBADDRESS_SEPARATOR},
+    delivery::DeliveryContext,
     outgoing::header,
     policy::recipient::RemoteDelivery,
     transaction::{AcceptedRecipient, MailTransaction},
@@ -174,10 +175,7 @@ async fn owner(
     sender: &Address,
 ) -> Result<Option<(AccountId, Domain)>, StoreError> {
     let mut names = vec![sender.clone()];
-    if let Some((local, _)) = sender.local.split_subaddress(SUBADDRESS_SEPARATOR) {
-        let domain = sender.domain.clone();
-        names.push(Address { local, domain });
-    }
+    names.extend(subaddress_owner(directory, sender).await?);
     for name in &names {
         if let Some(record) = directory.account_by_address(name).await? {
             return Ok(Some((record.id, record.address.domain)));

@@ -4,9 +4,15 @@
 //! `<>` is allowed, because read receipts use it (RFC 8098 §3).
 
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
+use mailrook_store_api::{AccountDirectory, subaddress_owner};
 use mailrook_types::{Address, ReversePath};
 
-/// Separator of a subaddress, as in the directory: `user+detail`.
+use super::store_unreachable;
+
+/// Maximum number of addresses in one message that are looked up as subaddresses.
+const LOOKUPS_MAX: usize = 4;
+
+/// Separator of `user+detail` that needs no lookup.
 const SUBADDRESS_SEPARATOR: char = '+';
 
 /// Checks the envelope sender of an authenticated session. `own` lists the user's addresses.
@@ -38,9 +44,58 @@ pub(crate) fn is_own(address: &Address, own: &[Address]) -> bool {
     is_known(address) || without_detail.as_ref().is_some_and(is_known)
 }
 
+/// Returns those of `named` that are subaddresses of `own` by another recipient delimiter. Only the
+/// directory can tell: `ann-marie` may be somebody else.
+pub(crate) async fn own_subaddresses(
+    directory: &dyn AccountDirectory,
+    mut named: Vec<Address>,
+    own: &[Address],
+) -> Result<Vec<Address>, SmtpReply> {
+    named.retain(|address| !is_own(address, own));
+    named.truncate(LOOKUPS_MAX);
+    let mut found = Vec::new();
+    for address in named {
+        let owner = subaddress_owner(directory, &address).await;
+        let owner = owner.map_err(|error| store_unreachable(&error))?;
+        if owner.is_some_and(|owner| is_own(&owner, own)) {
+            found.push(address);
+        }
+    }
+    Ok(found)
+}
+
 #[cfg(test)]
 mod tests {
+    use mailrook_store_api::meta::{MetaCommand, NewAccount};
+    use mailrook_store_memory::MemoryCluster;
+
     use super::*;
+
+    #[tokio::test]
+    async fn another_users_address_is_no_subaddress_to_send_from() {
+        let at = |local: &str| Address::parse(&format!("{local}@a.test")).unwrap();
+        let add = |local: &str| {
+            MetaCommand::AddAccount(NewAccount {
+                address: at(local),
+                credential: None,
+                quota_storage_bytes: None,
+                quota_messages: None,
+            })
+        };
+        let (store, own) = (MemoryCluster::new(), [at("ann")]);
+        let (name, value) = ("recipient-delimiters".to_owned(), Some(b"-".to_vec()));
+        for command in [
+            MetaCommand::AddDomain(at("ann").domain),
+            add("ann"),
+            add("ann-marie"),
+            MetaCommand::PutSetting { name, value },
+        ] {
+            AccountDirectory::command(&store, command).await.unwrap();
+        }
+        let named = Vec::from(["ann-marie", "ann-marie-x", "ann.x", "Ann-x"].map(at));
+        let found = own_subaddresses(&store, named, &own).await;
+        assert_eq!(found.ok(), Some(vec![at("Ann-x")]));
+    }
 
     #[test]
     fn only_own_addresses() {

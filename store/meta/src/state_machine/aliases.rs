@@ -10,7 +10,7 @@ use super::{CommandHandler, HandlerError, HandlerResult, limit};
 use crate::{
     AliasRecord, MetaRefusal, MetaReply, PolicySubject, key,
     resolve::{ExpandedAddresses, FallbackRules, expand, reaches_anyone, reserved_setting},
-    tables::{Referrer, ReferrerKind, SUBADDRESS_SEPARATOR, Tables, delete, put},
+    tables::{Referrer, ReferrerKind, Tables, delete, put},
 };
 
 /// Maximum number of targets of an alias, enough for a department; larger lists use several levels.
@@ -92,7 +92,12 @@ impl CommandHandler<'_, '_> {
     ) -> Result<(), HandlerError> {
         for referrer in self.tables().referrers_in_all_domains(from, usize::MAX)? {
             let successor = match to {
-                Some(to) => Some(replace_target_address(&referrer.target, from, to)),
+                Some(to) => Some(replace_target_address(
+                    self.tables(),
+                    &referrer.target,
+                    from,
+                    to,
+                )?),
                 None => None,
             };
             match referrer.from {
@@ -248,14 +253,10 @@ fn leads_to(tables: Tables<'_>, visited: &[Address], address: &Address) -> Resul
         if key::folded(other) == wanted {
             return Ok(true);
         }
-        let Some((local, _)) = other.local.split_subaddress(SUBADDRESS_SEPARATOR) else {
-            continue;
-        };
-        let base = Address {
-            local,
-            domain: other.domain.clone(),
-        };
-        if key::folded(&base) == wanted && !tables.is_taken(other)? {
+        if other.domain == address.domain
+            && tables.detail_for(other, address)?.is_some()
+            && !tables.is_taken(other)?
+        {
             return Ok(true);
         }
     }
@@ -263,25 +264,31 @@ fn leads_to(tables: Tables<'_>, visited: &[Address], address: &Address) -> Resul
 }
 
 /// Replaces `from` in `target`, which is the same address or a subaddress of it, possibly in an alias domain. A
-/// subaddress that would become too long is dropped.
-fn replace_target_address(target: &Address, from: &Address, to: &Address) -> Address {
-    if target.local.to_lowercase().as_str() == from.local.to_lowercase().as_str() {
-        return to.clone();
+/// subaddress that would become too long, or another user's address, is dropped.
+fn replace_target_address(
+    tables: Tables<'_>,
+    target: &Address,
+    from: &Address,
+    to: &Address,
+) -> Result<Address, KvError> {
+    let old = from.local.to_lowercase();
+    if target.local.to_lowercase().as_str() == old.as_str() {
+        return Ok(to.clone());
     }
-    let detail = target
-        .local
-        .split_subaddress(SUBADDRESS_SEPARATOR)
-        .map(|(_, detail)| detail);
-    let local = detail
-        .map(|detail| {
-            LocalPart::try_from(format!(
-                "{}{SUBADDRESS_SEPARATOR}{detail}",
-                to.local.as_str()
-            ))
-        })
-        .and_then(Result::ok);
-    Address {
-        local: local.unwrap_or_else(|| to.local.clone()),
-        domain: to.domain.clone(),
-    }
+    let splits = tables.delimiters()?.splits(target);
+    let own = splits
+        .iter()
+        .find(|(user, _)| user.local.to_lowercase().as_str() == old.as_str());
+    let Some((user, _)) = own.or(splits.first()) else {
+        return Ok(to.clone());
+    };
+    let suffix = &target.local.as_str()[user.local.as_str().len()..];
+    let Ok(local) = LocalPart::try_from(format!("{}{suffix}", to.local.as_str())) else {
+        return Ok(to.clone());
+    };
+    let domain = to.domain.clone();
+    let successor = Address { local, domain };
+    let is_own = suffix.starts_with('+')
+        || (!tables.is_taken(&successor)? && tables.detail_for(&successor, to)?.is_some());
+    Ok(if is_own { successor } else { to.clone() })
 }

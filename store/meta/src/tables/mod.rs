@@ -5,6 +5,7 @@ mod delegation;
 mod domain_aliases;
 mod domain_limits;
 mod policies;
+mod subaddresses;
 
 use std::ops::ControlFlow;
 
@@ -18,9 +19,6 @@ use crate::{
     AccountMove, AccountRecord, AliasRecord, BackendRecord, DomainRecord, MetaReply,
     PendingAccountRemoval, SecondFactor, SharedScript, key,
 };
-
-/// Separator between user and mailbox in `user+mailbox@`.
-pub(crate) const SUBADDRESS_SEPARATOR: char = '+';
 
 /// Stored value with its version, which postcard writes as the first byte.
 #[derive(Serialize, Deserialize)]
@@ -399,13 +397,16 @@ impl Tables<'_> {
         limit: usize,
     ) -> Result<Vec<Referrer>, KvError> {
         let mut found = self.list(&key::referrers_of(target), &[], limit)?;
-        let below = key::referrers_below(target, SUBADDRESS_SEPARATOR);
-        let candidates: Vec<Referrer> = self.list(&below, &[], limit - found.len())?;
-        for referrer in candidates {
-            if self.account_by_address(&referrer.target)?.is_none()
-                && self.alias(&referrer.target)?.is_none()
-            {
-                found.push(referrer);
+        for delimiter in self.delimiters()?.chars() {
+            let below = key::referrers_below(target, delimiter);
+            let candidates: Vec<Referrer> = self.list(&below, &[], limit - found.len())?;
+            for referrer in candidates {
+                if self.account_by_address(&referrer.target)?.is_none()
+                    && self.alias(&referrer.target)?.is_none()
+                    && (delimiter == '+' || self.detail_for(&referrer.target, target)?.is_some())
+                {
+                    found.push(referrer);
+                }
             }
         }
         Ok(found)

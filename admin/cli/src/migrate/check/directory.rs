@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mailrook_admin_api::{AdminClient, AdminRequest, DelegationRequest, MigrationState};
 use mailrook_migrate_config::Site;
-use mailrook_types::{Address, Domain};
+use mailrook_types::{Address, Domain, RecipientDelimiters};
 
 use crate::{CliError, migrate::status};
 
@@ -21,6 +21,7 @@ pub(super) enum Fallback {
 #[derive(Debug, Default)]
 pub(super) struct Directory {
     pub domains: BTreeMap<Domain, Fallback>,
+    pub delimiters: RecipientDelimiters,
     pub accounts: BTreeSet<Address>,
     pub at_backends: BTreeSet<Address>,
     /// Old mailboxes that a listed migration has cut over.
@@ -37,7 +38,10 @@ pub(super) struct Directory {
 impl Directory {
     /// Reads the directory, and the forwarding of the accounts that the old site has too.
     pub(super) async fn fetch(client: &AdminClient, old: &Site) -> Result<Directory, CliError> {
-        let mut here = Directory::default();
+        let mut here = Directory {
+            delimiters: crate::delimiter::fetch(client.clone()).await?,
+            ..Directory::default()
+        };
         for info in client
             .collect(AdminRequest::domain_list(None, None))
             .await?
@@ -110,12 +114,10 @@ impl Directory {
         if let Some(Fallback::AliasOf(primary)) = self.domains.get(&address.domain) {
             address.domain.clone_from(primary);
         }
-        let user = (address.local.split_subaddress('+')).map(|(local, _)| Address {
-            local,
-            domain: address.domain.clone(),
-        });
-        match user {
-            Some(user) if !self.has(&address) && self.has(&user) => user,
+        let has_backend = self.domains.get(&address.domain) == Some(&Fallback::Backend);
+        let users = self.delimiters.in_domain(has_backend).users(&address);
+        match users.into_iter().find(|user| self.has(user)) {
+            Some(user) if !self.has(&address) => user,
             _ => address,
         }
     }

@@ -57,6 +57,7 @@ fn sites() -> (Site, Directory) {
     ];
     let here = Directory {
         domains: domains.into(),
+        delimiters: old.delimiters,
         accounts: users.clone().into(),
         at_backends: users.into(),
         cut_over: [].into(),

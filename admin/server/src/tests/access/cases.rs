@@ -379,6 +379,12 @@ async fn anonymous_replies_about_another_domain_are_denied() {
     let untried = &BTreeSet::from(ANONYMOUS) - &tried;
     assert_eq!(
         untried,
-        ["queue-find", "queue-read", "trace/retention"].into()
+        [
+            "delimiter-show",
+            "queue-find",
+            "queue-read",
+            "trace/retention"
+        ]
+        .into()
     );
 }

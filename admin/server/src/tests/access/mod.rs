@@ -33,7 +33,8 @@ const UNAVAILABLE: [&str; 11] = [
 ];
 
 /// Delegated operations whose replies name no domain on the test site.
-const ANONYMOUS: [&str; 10] = [
+const ANONYMOUS: [&str; 11] = [
+    "delimiter-show",
     "message/search",
     "sso-show",
     "sieve-get",

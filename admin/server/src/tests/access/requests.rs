@@ -189,6 +189,11 @@ impl Generator<'_> {
             ("password-add" | "app-password-add", "name") | ("dkim-create", "selector") => {
                 json!(["new"])
             }
+            ("dkim-import", "selector") => json!(["imported"]),
+            ("dkim-import", "private_key") => {
+                json!(["nWGxne/9WmC6hEr0kuwsxERJxWl7MmkZcDusAxyuf2A="])
+            }
+            ("delimiter-set", "delimiters") => json!(["+"]),
             // Hashing is slow, and the password names nothing.
             ("account-add", "password") => json!([null]),
             ("account-import", "password") => {

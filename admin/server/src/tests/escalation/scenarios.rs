@@ -226,6 +226,7 @@ dkim-create {"domain": "$DOMAIN", "algorithms": ["ed25519"], "selector": "a"}
   dkim-rotation/off {"domain": "$DOMAIN"}
   dkim-retire {"domain": "$DOMAIN", "selector": "b"}
   dkim-remove {"domain": "$DOMAIN", "selector": "b"}
+  dkim-import {"domain": "$DOMAIN", "selector": "c", "private_key": "nWGxne/9WmC6hEr0kuwsxERJxWl7MmkZcDusAxyuf2A=", "unseen": true}
 
 account-show {"address": "$USER"}
   app-password-list {"address": "$USER"}
@@ -251,6 +252,7 @@ account-list {}
   account-search {"text": "e"}
   alias-list {}
   domain-list {}
+  delimiter-show {}
   rule/list {}
   session-list {}
   quota/autoexpunge-list {}

@@ -1,0 +1,68 @@
+//! Finds the account or alias that a subaddress belongs to, in the order of the directory's resolution.
+
+use mailrook_types::{Address, RecipientDelimiters};
+
+use crate::{AccountDirectory, StoreError};
+
+/// Returns the account or alias of which `address` is a subaddress, as `address` spells it. `None` if
+/// there is none, or if `address` exists itself.
+pub async fn subaddress_owner(
+    directory: &dyn AccountDirectory,
+    address: &Address,
+) -> Result<Option<Address>, StoreError> {
+    if !address
+        .local
+        .as_str()
+        .contains(|c: char| RecipientDelimiters::ALL.contains(c))
+    {
+        return Ok(None);
+    }
+    let delimiters = directory.recipient_delimiters().await?;
+    // Boxed, because most addresses never need this large future.
+    Box::pin(subaddress_owner_with(directory, address, delimiters)).await
+}
+
+/// Like [`subaddress_owner`], with the given delimiters instead of the site's.
+pub async fn subaddress_owner_with(
+    directory: &dyn AccountDirectory,
+    address: &Address,
+    delimiters: RecipientDelimiters,
+) -> Result<Option<Address>, StoreError> {
+    if delimiters.splits(address).is_empty() || exists(directory, address).await? {
+        return Ok(None);
+    }
+    let primary = directory.canonical_domain(&address.domain).await?;
+    let record = directory.domain_record(&primary).await?;
+    let has_backend = record.is_some_and(|record| record.backend.is_some());
+    for user in delimiters.in_domain(has_backend).users(address) {
+        if exists(directory, &user).await? {
+            return Ok(Some(user));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the address under which access rules know a recipient: in its primary domain, and without
+/// a detail that their patterns, which know only `+`, would not remove.
+pub async fn canonical_recipient(
+    directory: &dyn AccountDirectory,
+    recipient: &Address,
+) -> Result<Address, StoreError> {
+    let canonical = directory.canonical_address(recipient).await?;
+    let owner = subaddress_owner(directory, &canonical).await?;
+    let known = RecipientDelimiters::default().users(&canonical);
+    Ok(owner
+        .filter(|owner| !known.contains(owner))
+        .unwrap_or(canonical))
+}
+
+async fn exists(directory: &dyn AccountDirectory, address: &Address) -> Result<bool, StoreError> {
+    let address = directory.canonical_address(address).await?.to_lowercase();
+    if directory.account_by_address(&address).await?.is_some() {
+        return Ok(true);
+    }
+    let aliases = directory.traversed_aliases(&address).await?;
+    Ok(aliases
+        .first()
+        .is_some_and(|alias| alias.to_lowercase() == address))
+}
