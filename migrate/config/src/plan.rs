@@ -9,7 +9,7 @@ use std::{
 };
 
 use mailrook_config::{Config, DEFAULT_PATH};
-use mailrook_types::Domain;
+use mailrook_types::{Domain, RecipientDelimiters};
 use toml::{Table, Value};
 
 use crate::{Note, Site, Translation, alias_commands, config_dir::Setting};
@@ -30,8 +30,10 @@ tls.certificate = [{ chain = "chain.pem", key = "key.pem" }]
 /// Steps of the generated shell script, in the order of their dependencies.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Step {
+    Delimiters,
     Domains,
     AliasDomains,
+    DkimKeys,
     Backends,
     Accounts,
     Homes,
@@ -75,6 +77,56 @@ impl Plan {
             && !entries.contains(&entry)
         {
             entries.push(entry);
+        }
+    }
+
+    /// Adds keys to the route for a domain pattern, which is created if necessary.
+    pub(crate) fn extend_route(
+        &mut self,
+        from: &Setting,
+        domain: &str,
+        fields: Vec<(&str, Value)>,
+    ) {
+        let mut entry = Table::from_iter(
+            fields
+                .into_iter()
+                .map(|(key, value)| (key.to_owned(), value)),
+        );
+        entry.insert("domain".to_owned(), domain.into());
+        if !self.is_valid(
+            from,
+            "outgoing.route",
+            Value::Array(vec![Value::Table(entry.clone())]),
+        ) {
+            return;
+        }
+        let (table, name) = parent_table(&mut self.settings, "outgoing.route");
+        let Value::Array(routes) = table.entry(name).or_insert(Value::Array(Vec::new())) else {
+            return;
+        };
+        let mut known = routes.iter_mut().filter_map(Value::as_table_mut);
+        let keys = ["domain", "sender"];
+        match known.find(|route| keys.iter().all(|key| route.get(*key) == entry.get(*key))) {
+            Some(route) => route.extend(entry),
+            None => routes.push(Value::Table(entry)),
+        }
+    }
+
+    /// Translates `recipient_delimiter`, replacing an earlier translation.
+    pub(crate) fn set_delimiters(&mut self, from: &Setting) {
+        self.site.delimiters = match RecipientDelimiters::parse(&from.value) {
+            Ok(delimiters) => delimiters,
+            Err(reason) => return self.note(from, reason),
+        };
+        self.commands.remove(&Step::Delimiters);
+        match from.value.as_str() {
+            "+" => self.not_needed(from),
+            "" => self.command(
+                Step::Delimiters,
+                &["domain", "delimiter", "--none"],
+                &[""; 0],
+            ),
+            text => self.command(Step::Delimiters, &["domain", "delimiter"], &[text]),
         }
     }
 

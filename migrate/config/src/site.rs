@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mailrook_types::{Address, Domain};
+use mailrook_types::{Address, Domain, RecipientDelimiters};
 
 use crate::Note;
 
@@ -10,6 +10,8 @@ use crate::Note;
 /// addresses are in lowercase.
 #[derive(Clone, Debug, Default)]
 pub struct Site {
+    /// Characters that start a subaddress.
+    pub delimiters: RecipientDelimiters,
     /// Hosted and relayed domains, except alias domains.
     pub domains: BTreeSet<Domain>,
     /// Those of the domains whose mail goes on to another server.
@@ -83,12 +85,15 @@ impl Site {
     /// Reduces a local `user+detail` to `user`, unless it has an entry of its own.
     fn lookup_key(&self, address: &Address) -> Address {
         let mut key = self.canonical(address);
-        let is_listed = self.aliases.contains_key(&key) || self.mailboxes.contains(&key);
-        if !is_listed
-            && self.domains.contains(&key.domain)
-            && let Some((user, _)) = key.local.split_subaddress('+')
-        {
-            key.local = user;
+        for user in self.delimiters.users(&key) {
+            let is_listed = self.aliases.contains_key(&key) || self.mailboxes.contains(&key);
+            // A hyphen or a dot may be part of the name of a user whom the files do not list.
+            let is_user = key.local.as_str().contains('+')
+                || self.aliases.contains_key(&user)
+                || self.mailboxes.contains(&user);
+            if !is_listed && is_user && self.domains.contains(&key.domain) {
+                key = user;
+            }
         }
         key
     }

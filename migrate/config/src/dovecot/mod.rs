@@ -57,7 +57,7 @@ const NOT_NEEDED: &str = "
 ";
 
 /// Settings, each with the values that match Mailrook's built-in behaviour.
-const BUILT_IN_VALUES: [(&str, &str); 6] = [
+const BUILT_IN_VALUES: [(&str, &str); 5] = [
     ("auth_mechanisms", "plain login scram-sha-256"),
     ("ssl", "yes required"),
     ("disable_plaintext_auth", "yes"),
@@ -66,7 +66,6 @@ const BUILT_IN_VALUES: [(&str, &str); 6] = [
         "mail_plugins",
         "acl imap_acl quota imap_quota sieve zlib fts",
     ),
-    ("recipient_delimiter", "+"),
 ];
 
 const INSTALL_SCRIPT: &str = "install the script with `mailrook sieve put`";
@@ -169,6 +168,7 @@ pub(crate) fn translate(dir: &ConfigDir, plan: &mut Plan) -> Result<(), String> 
     sieve_scripts(&mut settings, plan);
     for setting in &settings.0 {
         match unsupported_items(setting) {
+            _ if key(setting) == "recipient_delimiter" => plan.set_delimiters(setting),
             Some(items) if items.is_empty() => plan.not_needed(setting),
             Some(items) => plan.note(setting, format!("no equivalent of {}", items.join(" "))),
             None if key(setting) == "special_use" => special_use(setting, plan),

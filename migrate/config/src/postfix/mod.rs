@@ -2,12 +2,14 @@
 
 mod address_list;
 mod addresses;
+mod dkim;
 mod main_cf;
 mod master_cf;
 mod routes;
 mod senders;
 mod settings;
 mod targets;
+mod transports;
 
 use self::main_cf::MainCf;
 use crate::{config_dir::ConfigDir, plan::Plan};
@@ -23,7 +25,7 @@ const NOT_NEEDED: &str = "
     smtpd_helo_required smtpd_sasl_* smtpd_tls_auth_only smtpd_tls_dh* smtpd_tls_loglevel
     smtpd_tls_received_header smtpd_tls_security_level smtpd_use_tls tls_random_source
     unknown_local_recipient_reject_code virtual_uid_maps virtual_gid_maps virtual_minimum_uid
-    virtual_maps
+    virtual_maps enable_original_recipient prepend_delivered_header
 ";
 
 /// Parameters that decide which recipients and senders Postfix accepts.
@@ -111,6 +113,7 @@ pub(crate) fn translate(dir: &ConfigDir, plan: &mut Plan) -> Result<(), String> 
     routes::translate(&mut main, plan);
     addresses::translate(&mut main, &domains, plan);
     senders::translate(&mut main, domains.user_domain.as_ref(), plan);
+    dkim::translate(dir, plan);
     for setting in &main.remaining {
         match setting.value.is_empty() {
             true => plan.not_needed(setting),

@@ -1,11 +1,20 @@
 //! Translates relay hosts, transports and relay domains: see transport(5).
 
-use std::{collections::HashSet, net::IpAddr};
+use std::{
+    collections::{HashMap, HashSet},
+    net::IpAddr,
+    path::Path,
+};
 
 use mailrook_types::{Address, Domain};
 use toml::Value;
 
-use super::{addresses::listed_domains, main_cf::MainCf, settings::LOCAL_DELIVERY};
+use super::{
+    addresses::listed_domains,
+    main_cf::MainCf,
+    settings::{QUEUE_DIRECTORY, is_mailbox_transport},
+    transports::{self, RouteKeys},
+};
 use crate::{
     config_dir::Setting,
     plan::{Plan, Step},
@@ -30,6 +39,10 @@ struct Routes<'a> {
     /// Indices of the logins that a route uses.
     used_logins: HashSet<usize>,
     backends: HashSet<String>,
+    /// Clones of the SMTP client, by their names in `master.cf`.
+    clones: HashMap<String, RouteKeys>,
+    /// Values of `virtual_transport` and `mailbox_transport`.
+    mailbox_transports: [String; 2],
 }
 
 pub(super) fn translate(main: &mut MainCf<'_>, plan: &mut Plan) {
@@ -38,6 +51,12 @@ pub(super) fn translate(main: &mut MainCf<'_>, plan: &mut Plan) {
         list.map_or(Vec::new(), |list| main.tables(&list, plan))
     };
     let (logins, transports) = (table("smtp_sasl_password_maps"), table("transport_maps"));
+    let by_sender = table("sender_dependent_default_transport_maps");
+    let clones = transports::clones(
+        main,
+        &[transports.as_slice(), by_sender.as_slice()].concat(),
+        plan,
+    );
     let list = main.take("relay_domains", plan);
     let (_, mut relayed) = listed_domains(main, list.as_ref(), plan);
     relayed.retain(|domain| !plan.has_domain(domain));
@@ -58,6 +77,9 @@ pub(super) fn translate(main: &mut MainCf<'_>, plan: &mut Plan) {
         logins,
         used_logins: HashSet::new(),
         backends: HashSet::new(),
+        clones,
+        mailbox_transports: ["$virtual_transport", "$mailbox_transport"]
+            .map(|name| main.expand(name)),
     };
     for entry in &transports {
         routes.add_transport(entry, &entry.name);
@@ -90,10 +112,14 @@ pub(super) fn translate(main: &mut MainCf<'_>, plan: &mut Plan) {
     }
     if let Some(relay) = relay_host.filter(|_| !has_transport("*")) {
         match NextHop::parse(&relay.value, false) {
-            Some(hop) => routes.add_route(&relay, "*", &hop),
+            Some(hop) => routes.add_route(&relay, "*", &hop, Vec::new()),
             None => routes.plan.note(&relay, "expected one [host]:port"),
         }
     }
+    for entry in &by_sender {
+        routes.add_sender_transport(entry);
+    }
+    transports::translate_defaults(main, routes.plan);
     for (at, login) in routes.logins.iter().enumerate() {
         if !routes.used_logins.contains(&at) {
             routes.plan.note(
@@ -136,16 +162,33 @@ impl Routes<'_> {
         let domain = domain.or_else(|| Domain::parse(key).ok());
         let is_local = domain.is_some_and(|domain| self.plan.has_domain(&domain));
         if is_local
-            && LOCAL_DELIVERY
-                .iter()
-                .any(|start| entry.value.starts_with(start))
+            && (is_mailbox_transport(&entry.value)
+                || (entry.value.starts_with("lmtp:unix:")
+                    && self.mailbox_transports.contains(&entry.value)))
         {
             return;
         }
         let (transport, hop) = entry.value.split_once(':').unwrap_or((&entry.value, ""));
+        let socket = entry.value.strip_prefix("lmtp:unix:").filter(|_| is_local);
+        if let Some(path) = socket {
+            self.plan
+                .site
+                .mailboxes
+                .extend(address.map(|address| address.to_lowercase()));
+            return self.add_socket(entry, key, path);
+        }
+        let keys = self.smtp_keys(transport);
+        // A pattern is no next hop: each domain that it matches keeps its own.
+        if let Some(keys) = keys.as_ref().filter(|keys| !keys.is_empty())
+            && hop.is_empty()
+            && key.starts_with(['.', '*'])
+        {
+            let pattern = format!("*{}", key.trim_start_matches('*'));
+            return self.plan.extend_route(entry, &pattern, keys.clone());
+        }
         let hop = match transport {
-            "smtp" | "relay" if hop.is_empty() => NextHop::parse(key, false),
-            "smtp" | "relay" => NextHop::parse(hop, false),
+            _ if keys.is_some() && hop.is_empty() => NextHop::parse(key, false),
+            _ if keys.is_some() => NextHop::parse(hop, false),
             "lmtp" => NextHop::parse(hop.trim_start_matches("inet:"), true),
             _ => None,
         };
@@ -156,7 +199,12 @@ impl Routes<'_> {
             Some(hop) if is_local && !hop.is_mx => self.add_backend(entry, key, &hop),
             Some(hop) if !is_local && !hop.is_lmtp && address.is_none() => {
                 let pattern = if key.starts_with('.') { "*" } else { "" };
-                self.add_route(entry, &format!("{pattern}{key}"), &hop);
+                self.add_route(
+                    entry,
+                    &format!("{pattern}{key}"),
+                    &hop,
+                    keys.unwrap_or_default(),
+                );
             }
             _ => {
                 let reason = format!("no equivalent of {}", entry.value);
@@ -169,11 +217,45 @@ impl Routes<'_> {
             .extend(address.map(|address| address.to_lowercase()));
     }
 
-    fn add_route(&mut self, from: &Setting, domain: &str, hop: &NextHop<'_>) {
+    /// Returns the route keys of a transport; `None` unless it is an SMTP client.
+    fn smtp_keys(&self, transport: &str) -> Option<RouteKeys> {
+        let standard = matches!(transport, "smtp" | "relay").then(Vec::new);
+        self.clones.get(transport).cloned().or(standard)
+    }
+
+    /// Translates an entry of `sender_dependent_default_transport_maps`.
+    fn add_sender_transport(&mut self, entry: &Setting) {
+        let (transport, hop) = entry.value.split_once(':').unwrap_or((&entry.value, ""));
+        let sender = vec![("sender", Value::from(entry.name.trim_start_matches('@')))];
+        let keys = self
+            .smtp_keys(transport)
+            .map(|keys| [keys, sender].concat());
+        match (keys, NextHop::parse(hop, false)) {
+            (Some(keys), Some(hop)) => self.add_route(entry, "*", &hop, keys),
+            (Some(keys), None) if hop.is_empty() => self.plan.extend_route(entry, "*", keys),
+            _ => self
+                .plan
+                .note(entry, format!("no equivalent of {}", entry.value)),
+        }
+    }
+
+    fn add_socket(&mut self, from: &Setting, users: &str, path: &str) {
+        let path = Path::new(QUEUE_DIRECTORY).join(path).display().to_string();
+        let name = backend_name(&path);
+        if self.assign(&name, ["--lmtp", &format!("unix:{path}")], users) {
+            let reason = format!(
+                "Mailrook's user needs access to {path} on every node: run `mailrook backend check {name}`"
+            );
+            self.plan.note(from, reason);
+        }
+    }
+
+    fn add_route(&mut self, from: &Setting, domain: &str, hop: &NextHop<'_>, keys: RouteKeys) {
         let target = if hop.is_mx { "mx_of" } else { "host" };
         let mut fields: Vec<(&str, Value)> =
             vec![("domain", domain.into()), (target, hop.host.into())];
         fields.extend(hop.port.map(|port| ("port", i64::from(port).into())));
+        fields.extend(keys);
         let is_for_hop = |login: &Setting| {
             [hop.text, hop.host]
                 .iter()

@@ -42,8 +42,7 @@ const RULES: &[Rule] = &[
 ];
 
 /// Parameters, each with the values that match Mailrook's built-in behaviour.
-const BUILT_IN_VALUES: [(&str, &[&str]); 7] = [
-    ("recipient_delimiter", &["+"]),
+const BUILT_IN_VALUES: [(&str, &[&str]); 6] = [
     ("mailbox_size_limit", &["0"]),
     ("virtual_mailbox_limit", &["0"]),
     ("smtp_tls_security_level", &["may", "dane"]),
@@ -53,7 +52,7 @@ const BUILT_IN_VALUES: [(&str, &[&str]); 7] = [
 ];
 
 /// Prefixes of the transports that deliver to mailboxes on the same machine.
-pub(super) const LOCAL_DELIVERY: &[&str] = &["virtual", "local", "dovecot", "lmtp:unix:"];
+const LOCAL_DELIVERY: &[&str] = &["virtual", "local", "dovecot", "lmtp:unix:"];
 
 /// Restrictions that Mailrook always applies, or that its spam filter replaces.
 const BUILT_IN_RESTRICTIONS: [&str; 11] = [
@@ -74,7 +73,7 @@ const BUILT_IN_RESTRICTIONS: [&str; 11] = [
 const DKIM_DMARC_PORTS: [&str; 2] = [":8891", ":8893"];
 
 /// Postfix's default `queue_directory`, against which it resolves the paths of sockets.
-const QUEUE_DIRECTORY: &str = "/var/spool/postfix";
+pub(super) const QUEUE_DIRECTORY: &str = "/var/spool/postfix";
 
 pub(super) fn translate(main: &mut MainCf<'_>, plan: &mut Plan) {
     for (name, key, convert) in RULES {
@@ -93,17 +92,15 @@ pub(super) fn translate(main: &mut MainCf<'_>, plan: &mut Plan) {
             };
             match values.iter().any(matches) {
                 true => plan.not_needed(&setting),
-                false if name == "recipient_delimiter" => {
-                    let reason = "only + starts a subaddress: add an alias for each address in use \
-                                  with another delimiter, then set + in your copy of main.cf";
-                    plan.note(&setting, reason);
-                }
                 false if name == "smtp_tls_security_level" => {
                     plan.note(&setting, "set tls in each [[outgoing.route]]");
                 }
                 false => plan.note(&setting, format!("no equivalent of {}", setting.value)),
             }
         }
+    }
+    if let Some(setting) = main.take("recipient_delimiter", plan) {
+        plan.set_delimiters(&setting);
     }
     certificate(main, plan);
     source_addresses(main, plan);
@@ -113,6 +110,18 @@ pub(super) fn translate(main: &mut MainCf<'_>, plan: &mut Plan) {
         if let Some(list) = main.take(&format!("smtpd_{stage}_restrictions"), plan) {
             restrictions(&list, plan);
         }
+    }
+}
+
+/// True for a transport to the mailboxes that are being migrated, unlike LMTP to another program.
+pub(super) fn is_mailbox_transport(transport: &str) -> bool {
+    match transport.strip_prefix("lmtp:unix:") {
+        Some(path) => ["dovecot", "cyrus", "imap", "private/lmtp"]
+            .iter()
+            .any(|name| path.contains(*name)),
+        None => LOCAL_DELIVERY
+            .iter()
+            .any(|start| transport.starts_with(*start)),
     }
 }
 
@@ -161,26 +170,33 @@ fn source_addresses(main: &mut MainCf<'_>, plan: &mut Plan) {
     }
 }
 
-/// Clients in `mynetworks` may use any sender address, but a `[[relay]]` must list the permitted
-/// senders, so this only adds a note.
+/// Clients in `mynetworks` may relay with any sender address, as the preset `mta` allows.
 fn networks(main: &mut MainCf<'_>, plan: &mut Plan) {
     let Some(setting) = main.take("mynetworks", plan) else {
         return;
     };
-    let is_loopback = |network: &&str| {
-        let mut starts = ["127.", "[::1]", "[::ffff:127."].into_iter();
-        starts.any(|start| network.starts_with(start))
+    // Leaving out an exception, or the result of a table's entry, would let more clients relay.
+    let is_table = |item: &str| item.contains(':') && !item.starts_with('[');
+    let items = match setting.items().any(is_table) {
+        true => Vec::new(),
+        false => main.names(&setting, plan),
     };
-    let others: Vec<&str> = setting.items().filter(|n| !is_loopback(n)).collect();
-    let reason = match others.is_empty() {
-        true => "local programs can use sendmail; for SMTP without a login, add a [[relay]] for \
-                 127.0.0.1/32 with the sender addresses that they use"
-            .to_owned(),
-        false => format!(
-            "add a [[relay]] for {}, with the sender addresses that these clients may use",
-            others.join(", ")
-        ),
-    };
+    if items.is_empty() || items.iter().any(|item| item.starts_with('!')) {
+        let reason =
+            "tables and exceptions are not translated: add an [[smtp_client]] for these clients";
+        return plan.note(&setting, reason);
+    }
+    // Debian's default repeats the IPv4 loopback network in this form.
+    for item in items
+        .iter()
+        .filter(|item| !item.starts_with("[::ffff:127."))
+    {
+        let networks = vec![item.replace(['[', ']'], "")];
+        let fields = vec![("preset", "mta".into()), ("networks", networks.into())];
+        plan.append(&setting, "smtp_client", fields);
+    }
+    let reason = "each [[smtp_client]] may relay with any sender, unsigned: set its signing_domains, \
+                  or choose a narrower preset";
     plan.note(&setting, reason);
 }
 

@@ -6,6 +6,7 @@ use super::*;
 
 mod addresses;
 mod dovecot_versions;
+mod neighbours;
 
 const CERTIFICATE: &str = "smtpd_tls_cert_file = /c.pem\nsmtpd_tls_key_file = /k.pem\n";
 const MASTER_CF: &str = "\
@@ -115,7 +116,6 @@ fn parameters_become_settings_or_notes() {
     );
     let expected = [
         "smtpd_recipient_limit",
-        "recipient_delimiter",
         "smtpd_milters",
         "smtpd_recipient_restrictions",
         "service submission",
@@ -125,7 +125,7 @@ fn parameters_become_settings_or_notes() {
     ];
     assert_eq!(noted(&translation), expected);
     assert!(
-        translation.not_translated[7]
+        translation.not_translated[6]
             .location
             .ends_with("main.cf:17")
     );
