@@ -48,6 +48,11 @@ impl NodeCredentialFiles {
         self.path(CERTIFICATE).exists()
     }
 
+    /// True if the node has a certificate that is not left from an unfinished join.
+    pub fn belong_to_member(&self) -> bool {
+        self.exists() && !self.path(JOINING_KEY_FILE).exists()
+    }
+
     /// True if credentials exist for this node in this cluster. Credentials from an unfinished join
     /// are ignored if the data directory has since been initialized for another node. Any other
     /// credentials count as existing, so that a mismatched data directory is detected.

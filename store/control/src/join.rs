@@ -22,7 +22,7 @@ use crate::{
     control_error::ControlError,
     credential_files::NodeCredentialFiles,
     files::{self, FileError},
-    member_list::MemberList,
+    member_list::{MemberList, OLD_COPY_FILE},
     node_config::NodeConfig,
     wire,
 };
@@ -196,6 +196,8 @@ pub async fn join_cluster(
         JoinClusterError::Rejected(format!("invalid response from the cluster member: {error}"))
     };
     let certificate = ClusterCertificate::from_pem(&joined.certificate).map_err(damaged)?;
+    // If only the store was deleted, the marker describes the former identity.
+    files::remove(&folder.join(OLD_COPY_FILE))?;
     MemberList::open(folder.join(MEMBER_LIST_FILE), id)?.update_from_records(&joined.nodes)?;
     files.write(&key, &certificate, &joined.trusted)?;
     files.load()?;
@@ -237,7 +239,16 @@ fn load_or_create_joining_key(folder: &Path) -> Result<NodePrivateKey, FileError
     if let Some(pem) = files::read_text(&path)? {
         return NodePrivateKey::from_pem(&pem).map_err(at_fault);
     }
-    let key = NodePrivateKey::generate().map_err(at_fault)?;
+    renew_joining_key(folder)
+}
+
+/// Saves a new key in `folder`, so that the next [`join_cluster`] uses a new identity.
+///
+/// # Errors
+/// Fails if the key cannot be written.
+pub fn renew_joining_key(folder: &Path) -> Result<NodePrivateKey, FileError> {
+    let path = folder.join(JOINING_KEY_FILE);
+    let key = NodePrivateKey::generate().map_err(|error| files::damaged(&path, error))?;
     files::make_folder(folder)?;
     files::replace(&path, key.pem().as_bytes())?;
     Ok(key)

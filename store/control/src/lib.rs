@@ -63,7 +63,7 @@ pub use credential_store::{CredentialPresenter, NodeCredentialStatus, NodeCreden
 pub use digest::{DigestError, ReplicaDigest};
 pub use feature_levels::{FEATURE_LEVELS, FeatureLevelError, feature_levels_up_to};
 pub use files::FileError;
-pub use join::{JoinClusterError, JoinResponse, join_cluster, joining_node_id};
+pub use join::{JoinClusterError, JoinResponse, join_cluster, joining_node_id, renew_joining_key};
 pub use mailrook_transport::PeerCallError;
 pub use member_list::{MemberInfo, MemberList};
 pub use move_metrics::{AccountMoveMetrics, PAUSE_BUCKETS_MS};

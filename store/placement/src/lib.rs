@@ -39,6 +39,7 @@ mod leader_preference;
 mod loss_forecast;
 mod placement_input;
 mod plan;
+mod replacement;
 mod replica_balance;
 mod shortage;
 mod slot_balance;
@@ -63,5 +64,6 @@ pub use plan::{
     ACTIONS_MAX, LEADER_TRANSFERS_MAX, LEARNERS_SYNCING_PER_NODE_MAX,
     LEARNERS_SYNCING_PER_SENDER_MAX, plan,
 };
+pub use replacement::{ReplacementObstacle, replacement_obstacle};
 pub use slot_balance::{PlannedSlotMove, count_misplaced_slots, plan_slot_move};
 pub use status::{StuckReplica, UnderReplicatedGroup, stuck_replicas, under_replicated_groups};

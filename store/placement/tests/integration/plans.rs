@@ -6,8 +6,9 @@
 
 use mailrook_placement::{
     LeaderPreference, MaskedFaults, NodePlacementState, PlacementAction, PlacementGroup,
-    PlacementInput, PlacementLearner, PlacementNode, groups_unwritable_without, node_loss_impacts,
-    plan, stuck_replicas, under_replicated_groups, zone_loss_impacts,
+    PlacementInput, PlacementLearner, PlacementNode, ReplacementObstacle,
+    groups_unwritable_without, node_loss_impacts, plan, replacement_obstacle, stuck_replicas,
+    under_replicated_groups, zone_loss_impacts,
 };
 use mailrook_types::{NodeId, ShardId};
 
@@ -807,5 +808,31 @@ fn overdue_repair_moves_to_a_spare_node_if_the_others_have_a_quorum() {
     ] {
         let actions = planned(&with_log_only(4, group, &[3]));
         assert_eq!(actions.concat(), expected, "{group}");
+    }
+}
+
+#[test]
+fn node_is_replaceable_only_if_gone_and_not_needed() {
+    let obstacle = |input: &PlacementInput| replacement_obstacle(input, NodeId(3));
+    let mut input = view(4, &["1* 2 3", "4"]);
+    assert_eq!(obstacle(&input), Some(ReplacementObstacle::Reachable));
+    node(&mut input, 3).unreachable_for_ms = Some(0);
+    let shard = ShardId(1);
+    for id in [1, 2] {
+        assert_eq!(obstacle(&input), None);
+        input
+            .masked_faults
+            .damaged_replicas
+            .insert((shard, NodeId(id)));
+    }
+    assert_eq!(
+        obstacle(&input),
+        Some(ReplacementObstacle::NoIntactReplica(shard))
+    );
+    input.groups[0].stopped_replicas.push(NodeId(2));
+    assert_eq!(obstacle(&input), Some(ReplacementObstacle::NoQuorum(shard)));
+    for text in ["3 + 1", "- 3"] {
+        input.groups[0] = group(1, text);
+        assert_eq!(obstacle(&input), Some(ReplacementObstacle::NoQuorum(shard)));
     }
 }

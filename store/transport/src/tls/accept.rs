@@ -1,4 +1,4 @@
-//! Server side of connection setup: the TLS handshake, followed by a hello, a join request or a
+//! Server side of connection setup: the TLS handshake, followed by a hello, or a join, formation or
 //! relay request.
 //!
 //! Until a connection has presented a certificate and a valid hello, it occupies one of a limited
@@ -14,13 +14,14 @@ use tokio::{
     net::{TcpListener, TcpStream},
     time::{sleep, timeout},
 };
-use tokio_rustls::server::TlsStream;
+use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use super::{
     ConnectError,
     connection::NodeConnection,
     credentials::peer_certificate,
     dial::write_frame,
+    formation,
     frame::{Frame, FrameDecoder, FrameKind},
     handshake_slots::{HandshakeSlot, HandshakeSlots, HandshakeSource},
     hello::{HELLO_BYTES_MAX, NodeHello},
@@ -34,13 +35,13 @@ use crate::{
 };
 
 /// Timeout for a new connection to authenticate.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum number of inbound connections from peers. Each peer opens one per traffic class.
 const CONNECTIONS_MAX: usize = 1024;
 
 /// Delay after a failed accept, for example when out of file descriptors.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
+pub(crate) const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Time allowed for the peer to read the reason for its rejection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -103,7 +104,8 @@ async fn handle_connection(
     slot: HandshakeSlot,
 ) -> Result<(), ConnectError> {
     let too_slow = |_| ConnectError::other("handshake timed out");
-    let first_frame = timeout(HANDSHAKE_TIMEOUT, read_first_frame(shared, tcp))
+    let acceptor = shared.tls().acceptor.clone();
+    let first_frame = timeout(HANDSHAKE_TIMEOUT, read_first_frame(acceptor, tcp))
         .await
         .map_err(too_slow)?;
     let (mut tls, decoder, frame) = first_frame?;
@@ -111,6 +113,10 @@ async fn handle_connection(
         (FrameKind::Join, None) => {
             return join_request::answer_join_request(shared, tls, from, frame.body).await;
         }
+        (FrameKind::Form, None) => match shared.formation_handler.get() {
+            Some(handler) => return formation::answer(&**handler, tls, frame.body).await,
+            None => Err("it belongs to a cluster, but has no cluster.secret_file".into()),
+        },
         (FrameKind::Hello, Some(certificate)) => check_hello(shared, &certificate, frame).await,
         (FrameKind::Relay, Some(certificate)) if shared.is_relaying_enabled() => {
             let to = NodeId(frame.id);
@@ -140,12 +146,11 @@ async fn handle_connection(
     start_connection(shared, handlers, tls, decoder, peer_hello).await
 }
 
-async fn read_first_frame(
-    shared: &NetworkState,
+pub(crate) async fn read_first_frame(
+    acceptor: TlsAcceptor,
     tcp: TcpStream,
 ) -> Result<(TlsStream<TcpStream>, FrameDecoder, Frame), ConnectError> {
     tcp::set_socket_options(&tcp).map_err(ConnectError::other)?;
-    let acceptor = shared.tls().acceptor.clone();
     let mut tls = acceptor.accept(tcp).await.map_err(ConnectError::Tls)?;
     let mut decoder = FrameDecoder::new(HELLO_BYTES_MAX.max(join_request::JOIN_BYTES_MAX));
     match decoder.read(&mut tls).await {

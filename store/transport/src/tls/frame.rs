@@ -15,6 +15,7 @@
 //! | 4 | joined | server | the answer |
 //! | 5 | relay | client | its hello; the id is the node to connect to; see [`super::relay`] |
 //! | 6 | relayed | server | empty: all further bytes are copied to and from that node |
+//! | 7 | form | client without a certificate | the request; see [`super::formation`] |
 //! | 16 | request | client | the request |
 //! | 17 | reply | server | the reply |
 //! | 18 | failure | server | text: the handler's error |
@@ -46,6 +47,7 @@ pub(crate) enum FrameKind {
     Joined = 4,
     Relay = 5,
     Relayed = 6,
+    Form = 7,
     Request = 16,
     Reply = 17,
     Failure = 18,
@@ -59,13 +61,14 @@ pub(crate) enum FrameKind {
 }
 
 impl FrameKind {
-    const ALL: [FrameKind; 16] = [
+    const ALL: [FrameKind; 17] = [
         FrameKind::Hello,
         FrameKind::Reject,
         FrameKind::Join,
         FrameKind::Joined,
         FrameKind::Relay,
         FrameKind::Relayed,
+        FrameKind::Form,
         FrameKind::Request,
         FrameKind::Reply,
         FrameKind::Failure,

@@ -44,11 +44,11 @@ use crate::{
 pub const JOIN_BYTES_MAX: usize = 64 << 10;
 
 /// Timeout for a member to handle a join request.
-const MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The joining node's timeout. It exceeds [`MEMBER_TIMEOUT`], so that the node receives the
 /// member's error.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Maximum number of join requests that a node handles concurrently. Joins are rare, and each
 /// request costs a round of consensus.
@@ -56,7 +56,7 @@ pub(crate) const JOIN_REQUESTS_MAX: usize = 4;
 
 /// Placeholder server name for the handshake, because the joining node does not know the member's
 /// ID.
-const ANY_MEMBER: &str = "member.mailrook.internal";
+pub(crate) const ANY_MEMBER: &str = "member.mailrook.internal";
 
 /// Handler for join requests.
 pub trait JoinRequestHandler: Send + Sync + 'static {
@@ -137,7 +137,7 @@ async fn send_join_request(
     let tcp = tcp::connect(address, |_| {})
         .await
         .map_err(|error| unreachable(address, error))?;
-    let connector = connector(ca_fingerprint).map_err(|error| unreachable(address, error))?;
+    let connector = connector(Some(ca_fingerprint)).map_err(|error| unreachable(address, error))?;
     let name = ServerName::try_from(ANY_MEMBER).map_err(|error| unreachable(address, error))?;
     let mut tls = connector
         .connect(name, tcp)
@@ -179,7 +179,9 @@ fn handshake_error(address: &str, error: std::io::Error) -> JoinRequestError {
     }
 }
 
-fn connector(ca_fingerprint: [u8; 32]) -> Result<TlsConnector, TlsError> {
+/// Creates a connector without a client certificate. Without a fingerprint it accepts any server,
+/// which the caller must then authenticate.
+pub(crate) fn connector(ca_fingerprint: Option<[u8; 32]>) -> Result<TlsConnector, TlsError> {
     let provider = crypto_provider();
     let verifier = CaFingerprintVerifier {
         ca_fingerprint,
@@ -200,7 +202,7 @@ fn connector(ca_fingerprint: [u8; 32]) -> Result<TlsConnector, TlsError> {
 /// Accepts a node whose certificate was signed by the CA with this fingerprint.
 #[derive(Debug)]
 struct CaFingerprintVerifier {
-    ca_fingerprint: [u8; 32],
+    ca_fingerprint: Option<[u8; 32]>,
     provider: Arc<CryptoProvider>,
 }
 
@@ -222,7 +224,10 @@ impl CaFingerprintVerifier {
         shown: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
     ) -> Result<(), VerificationError> {
-        let is_ca = |other: &&CertificateDer<'_>| Sha256::digest(other)[..] == self.ca_fingerprint;
+        let Some(fingerprint) = self.ca_fingerprint else {
+            return Ok(());
+        };
+        let is_ca = |other: &&CertificateDer<'_>| Sha256::digest(other)[..] == fingerprint;
         let ca = others.iter().find(is_ca).ok_or(VerificationError::NoCa)?;
         let anchor = anchor_from_trusted_cert(ca).map_err(VerificationError::NotSigned)?;
         let certificate = EndEntityCert::try_from(shown).map_err(VerificationError::NotSigned)?;

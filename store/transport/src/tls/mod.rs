@@ -18,6 +18,7 @@ mod connection;
 mod connection_manager;
 mod credentials;
 mod dial;
+mod formation;
 mod frame;
 mod frame_queue;
 mod handshake_slots;
@@ -36,8 +37,10 @@ mod topology;
 
 pub use connect_error::ConnectError;
 pub use credentials::TlsCredentials;
+pub use formation::{ChannelBinding, FormationConnection, FormationHandler, FormationServer};
 pub use join_request::{JOIN_BYTES_MAX, JoinRequestError, JoinRequestHandler, request_join};
 pub use peer::PeerStatus;
+pub use probe::claimed_cluster;
 pub use tls_network::{
     FEATURE_LEVEL_UNKNOWN, HandshakePolicy, INTRODUCTION_BYTES_MAX, TlsNetwork, TlsNetworkOptions,
     WIRE_VERSIONS, WireVersionRange,

@@ -14,17 +14,19 @@ use rustls::{
     pki_types::{CertificateDer, ServerName, UnixTime},
     version::TLS13,
 };
-use tokio::{net::TcpStream, time::timeout};
+use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::{
     ConnectError,
     credentials::{ALPN, crypto_provider},
     dial::{HANDSHAKE_TIMEOUT, no_answer, secure, start_connection},
+    formation::NO_CLUSTER,
+    join_request::ANY_MEMBER,
     tcp,
     tls_network::NetworkState,
 };
-use crate::{TrafficClass, certificate::certified_node, certificate_node_name};
+use crate::{TrafficClass, certificate::certified_node};
 
 /// Exchanges hellos with the node at `address`, if `is_wanted` accepts its ID.
 pub(crate) async fn probe(
@@ -32,9 +34,9 @@ pub(crate) async fn probe(
     address: &str,
     is_wanted: impl FnOnce(NodeId) -> bool,
 ) -> Result<(), ConnectError> {
-    let tcp = tcp::connect(address, |_| {}).await?;
-    let claimed = timeout(HANDSHAKE_TIMEOUT, claimed_identity(shared, tcp)).await;
-    let (cluster, node) = claimed.map_err(|_| no_answer())??;
+    let claimed = claimed_identity(address).await;
+    shared.record_cluster_at(address, claimed.as_ref().ok().map(|(cluster, _)| *cluster));
+    let (cluster, node) = claimed?;
     if cluster != shared.cluster {
         let rejection = format!("the node is in cluster {cluster:032x}");
         return Err(ConnectError::Rejected(rejection.into()));
@@ -49,11 +51,18 @@ pub(crate) async fn probe(
     Ok(())
 }
 
+/// Returns the ID of the cluster to which the node at `address` claims to belong. The claim is not
+/// authenticated.
+///
+/// # Errors
+/// Fails if no member of any cluster responds.
+pub async fn claimed_cluster(address: &str) -> Result<u128, ConnectError> {
+    Ok(claimed_identity(address).await?.0)
+}
+
 /// Reads the cluster ID and node ID from the server's certificate, without verifying it.
-async fn claimed_identity(
-    shared: &NetworkState,
-    tcp: TcpStream,
-) -> Result<(u128, NodeId), ConnectError> {
+async fn claimed_identity(address: &str) -> Result<(u128, NodeId), ConnectError> {
+    let tcp = tcp::connect(address, |_| {}).await?;
     let reader = Arc::new(NameReader::default());
     let mut config = ClientConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&[&TLS13])
@@ -64,13 +73,17 @@ async fn claimed_identity(
     config.alpn_protocols = vec![ALPN.to_vec()];
     // The API requires a server name, but it is neither sent nor checked.
     config.enable_sni = false;
-    let name = ServerName::try_from(certificate_node_name(shared.cluster, shared.node))
-        .map_err(ConnectError::other)?;
+    let name = ServerName::try_from(ANY_MEMBER).map_err(ConnectError::other)?;
     // The handshake always fails, because `NameReader` trusts no certificate.
-    let _ = TlsConnector::from(Arc::new(config))
-        .connect(name, tcp)
-        .await;
-    let claimed = reader.0.get().copied();
+    let handshake = TlsConnector::from(Arc::new(config)).connect(name, tcp);
+    if timeout(HANDSHAKE_TIMEOUT, handshake).await.is_err() {
+        return Err(no_answer());
+    }
+    let claimed = reader
+        .0
+        .get()
+        .copied()
+        .filter(|(cluster, _)| *cluster != NO_CLUSTER);
     claimed.ok_or_else(|| ConnectError::other("the server did not present a node certificate"))
 }
 

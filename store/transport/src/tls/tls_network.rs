@@ -5,7 +5,7 @@ use std::{
     fmt,
     net::IpAddr,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -30,6 +30,7 @@ use super::{
     connection::NodeConnection,
     connection_manager::maintain_connection,
     credentials::{TlsCredentials, TlsEndpoints, check_owner},
+    formation::FormationHandler,
     hello::NodeHello,
     join_request::{JOIN_REQUESTS_MAX, JoinRequestHandler},
     link_report::BrokenLink,
@@ -157,6 +158,9 @@ pub(crate) struct NetworkState {
     pub(crate) cluster: u128,
     pub(crate) handshake_policy: Arc<dyn HandshakePolicy>,
     pub(crate) join_handler: Option<Arc<dyn JoinRequestHandler>>,
+    pub(crate) formation_handler: OnceLock<Arc<dyn FormationHandler>>,
+    /// Other clusters that the latest probes have found, by address.
+    foreign_clusters: Mutex<HashMap<String, u128>>,
     pub(crate) join_permits: Semaphore,
     pub(crate) relay_permits: Semaphore,
     relaying_enabled: AtomicBool,
@@ -228,6 +232,15 @@ impl NetworkState {
         if let Some(peer) = self.peers.read().get(&node) {
             peer.add_observed_address(address);
         }
+    }
+
+    /// Stores the result of a probe.
+    pub(crate) fn record_cluster_at(&self, address: &str, cluster: Option<u128>) {
+        let mut foreign = self.foreign_clusters.lock();
+        match cluster.filter(|cluster| *cluster != self.cluster) {
+            Some(cluster) => foreign.insert(address.to_owned(), cluster),
+            None => foreign.remove(address),
+        };
     }
 
     /// True if a known node uses this address.
@@ -329,6 +342,8 @@ impl TlsNetwork {
             cluster: options.cluster,
             handshake_policy: options.handshake_policy,
             join_handler: options.join_handler,
+            formation_handler: OnceLock::new(),
+            foreign_clusters: Mutex::default(),
             join_permits: Semaphore::new(JOIN_REQUESTS_MAX),
             relay_permits: Semaphore::new(RELAYED_CONNECTIONS_MAX),
             relaying_enabled: AtomicBool::new(false),
@@ -354,6 +369,23 @@ impl TlsNetwork {
     /// direct path is down.
     pub fn enable_relaying(&self) {
         self.shared.relaying_enabled.store(true, Ordering::Relaxed);
+    }
+
+    /// Serves formation requests, which are otherwise refused. Only the first call has an effect.
+    pub fn set_formation_handler(&self, handler: Arc<dyn FormationHandler>) {
+        let _ = self.shared.formation_handler.set(handler);
+    }
+
+    /// Returns the ID of another cluster, if the latest [probe](TlsNetwork::probe) of an unreachable
+    /// peer's address has found one.
+    pub fn foreign_cluster_at(&self, peer: &PeerStatus) -> Option<u128> {
+        let found = self
+            .shared
+            .foreign_clusters
+            .lock()
+            .get(&peer.address)
+            .copied();
+        found.filter(|_| peer.link != LinkState::Up)
     }
 
     /// Accepts connections from peers on `listener`, and serves their requests with `handlers`.
