@@ -110,10 +110,28 @@ impl ClusterPeers {
                     name: known.name,
                     address: known.address,
                     link: link(peer).to_owned(),
-                    trouble: peer.and_then(|peer| peer.unreachable_cause.clone()),
+                    trouble: peer.and_then(|peer| self.trouble(peer)),
                 }
             })
             .collect()
+    }
+
+    /// Names of the members at whose addresses another cluster responds, with that cluster's ID.
+    pub fn foreign_clusters(&self) -> Vec<(String, u128)> {
+        let foreign = self.tls.peers().into_iter().filter_map(|peer| {
+            let cluster = self.tls.foreign_cluster_at(&peer)?;
+            Some((self.name(peer.node.0), cluster))
+        });
+        foreign.collect()
+    }
+
+    fn trouble(&self, peer: &PeerStatus) -> Option<String> {
+        match self.tls.foreign_cluster_at(peer) {
+            Some(cluster) => Some(format!(
+                "that machine is in another cluster, {cluster:032x}"
+            )),
+            None => peer.unreachable_cause.clone(),
+        }
     }
 
     fn copy(&self, group: &GroupStatus) -> LocalReplicaStatus {

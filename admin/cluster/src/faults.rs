@@ -6,14 +6,14 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use mailrook_control::{ClusterState, PeerService, call_peer};
 use mailrook_placement::MaskedFaults;
 use mailrook_transport::{ClusterNetwork, LinkRoute};
 use mailrook_types::{NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
-use crate::ScrubService;
+use crate::{LocalNode, ScrubService};
 
 /// Timeout for a node's response, which the node builds from memory.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -71,6 +71,17 @@ impl NodeFaults {
         let requester = self.unreached.contains(&requester).then_some(requester);
         self.broken_links.iter().copied().chain(requester)
     }
+}
+
+/// Collects the faults of all reachable nodes.
+pub fn collect_faults(
+    view: ClusterState,
+    store: &LocalNode,
+    scrub: &ScrubService,
+) -> BoxFuture<'static, MaskedFaults> {
+    let network = Arc::clone(&store.network);
+    let own = NodeFaults::local(&*network, &store.other_members(), scrub);
+    Box::pin(async move { fetch_faults(&view, &network, own).await })
 }
 
 /// Adds the faults of the other reachable nodes to this node's own.

@@ -25,7 +25,7 @@ pub use administration::ClusterAdministration;
 pub use cluster_peers::ClusterPeers;
 pub use cluster_status::{group_name, refused_mail};
 pub use erasure::{ErasureRequest, ErasureService, erase_deleted};
-pub use faults::{FaultsRequest, NodeFaults};
+pub use faults::{FaultsRequest, NodeFaults, collect_faults};
 pub use local_node::LocalNode;
 pub use scrub::ScrubService;
 pub use sessions::{ClusterSessions, NetworkPeers, ShardLeaderHints};

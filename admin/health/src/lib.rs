@@ -14,6 +14,7 @@ mod certificates;
 mod clock;
 mod crash_record;
 mod crashes;
+mod formation;
 mod garbage;
 mod history;
 mod jobs;
@@ -41,6 +42,7 @@ pub use certificates::{add_certificate_metrics, certificate_infos, log_expiring_
 pub use clock::clock_problems;
 pub use crash_record::CrashRecord;
 pub use crashes::Crashes;
+pub use formation::{cluster_secret_problem, foreign_cluster_problems};
 pub use garbage::{add_garbage_metrics, garbage_problems};
 pub use history::{HistoryHealth, MailCounters, read_history, record_history};
 pub use jobs::{add_job_metrics, job_problem};

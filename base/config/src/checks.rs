@@ -229,8 +229,27 @@ fn console(config: &Config, admin: &TableReader<'_, '_>) {
     }
 }
 
+/// Checks that the founders are distinct, and that this node can talk to them.
+fn founders(config: &Config, cluster: &TableReader<'_, '_>) {
+    let founders = &config.cluster.founders;
+    let is_repeated = |at: usize| founders[..at].contains(&founders[at]);
+    let text = if founders.is_empty() {
+        return;
+    } else if config.cluster.listen.is_empty() {
+        "cluster.founders needs cluster.listen, such as listen = [\"*:7424\"]"
+    } else if config.cluster.secret_file.is_none() {
+        "cluster.founders needs cluster.secret_file: set a path, then run `mailrook cluster secret`"
+    } else if (0..founders.len()).any(is_repeated) {
+        "cluster.founders must list each node only once"
+    } else {
+        return;
+    };
+    cluster.reader.report(cluster.line_of("founders"), text);
+}
+
 /// Checks that the cluster listeners are TCP, and that the advertised address and the zone are valid.
 pub fn cluster(config: &Config, cluster: &TableReader<'_, '_>) {
+    founders(config, cluster);
     for address in &config.cluster.listen {
         if !matches!(address, ListenAddress::Tcp(_) | ListenAddress::Any(_)) {
             let text = format!(

@@ -1,6 +1,9 @@
 //! Tables `[store]` and `[cluster]`.
 
-use std::net::{IpAddr, SocketAddr};
+use std::{
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+};
 
 use mailrook_sizing::MemoryShare;
 use mailrook_types::{Domain, SHARDS_MAX};
@@ -11,7 +14,7 @@ use super::{
     key_locations,
     value::{
         AutoSize, ByteSize, ListenAddress, TimeSpan, auto_size, boolean, listen_addresses, number,
-        rate, size, span, string, string_list,
+        path, rate, size, span, string, string_list,
     },
 };
 
@@ -22,8 +25,8 @@ settings! {
     /// Settings of the store.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
     pub struct StoreConfig(budget: u64) for Plain("store") {
-        /// Creates a store if `data_dir` has none. `mailrook setup` sets this to `false`, so that
-        /// the server does not start empty when [its
+        /// Creates a store or founds a cluster if `data_dir` is empty. `mailrook setup` sets this
+        /// to `false`, so that the server does not start empty when [its
         /// disk](../guides/operations/disks.md#a-dedicated-disk) is not mounted.
         create: bool = true, boolean, reloadable;
         /// Initial number of shards that accounts are spread over. Read only when the data
@@ -80,8 +83,8 @@ impl StoreConfig {
 }
 
 settings! {
-    /// Replication across the nodes of a [cluster](../guides/cluster/nodes.md). With `listen`,
-    /// initialise a new data directory with `mailrook cluster init` or `mailrook node join`.
+    /// Replication across the nodes of a [cluster](../guides/cluster/nodes.md). With `listen`, a
+    /// new data directory needs `founders`, `mailrook cluster init` or `mailrook node join`.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
     pub struct ClusterConfig(hostname: &Domain) for Plain("cluster") {
         /// Name of this node, unique in the cluster.
@@ -94,8 +97,14 @@ settings! {
         advertise: String, string, shown("mail.example.org:7424"),
             default_is("the first address in `listen`, or the hostname with that port")
             => |_| default_advertise(&listen, hostname);
+        /// Addresses of the nodes that [form the cluster](../guides/cluster/forming.md), the same
+        /// on all nodes. An empty node founds the cluster with them, or joins through them.
+        founders: Vec<String> = [], string_list(seed);
+        /// File from `mailrook cluster secret`, with which nodes found and join the cluster.
+        secret_file: Option<PathBuf>, path, example("/etc/mailrook/cluster-secret");
         /// Addresses at which to look for unreachable nodes, such as `["10.1.0.1:7424"]`. Needed
-        /// only when [all nodes change address](../guides/cluster/renumbering.md) at once.
+        /// when [all nodes change address](../guides/cluster/renumbering.md) at once. No cluster is
+        /// founded while a seed belongs to one.
         seeds: Vec<String> = [], string_list(seed);
         /// [Settings that must agree](#settings-that-must-agree) but differ on this node on
         /// purpose, so that `status` does not warn about them, such as `["outgoing.retry",
@@ -163,7 +172,26 @@ fn seed(text: &str) -> Result<String, String> {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::seed;
+    use crate::Config;
+
+    #[test]
+    fn founders_must_be_distinct_and_need_a_port_and_a_secret() {
+        for (keys, problem) in [
+            ("", "needs cluster.listen"),
+            ("listen = ['*:7424']", "needs cluster.secret_file"),
+            ("listen = ['*:7424']\nsecret_file = '/s'", "only once"),
+        ] {
+            let text = format!(
+                "hostname = 'm.test'\n[[tls.certificate]]\nchain = 'a'\nkey = 'b'\n\
+                 [cluster]\nfounders = ['a', 'a:7424']\n{keys}"
+            );
+            let error = Config::parse(&text, Path::new("/etc/x.toml")).unwrap_err();
+            assert!(error.to_string().contains(problem), "{error}");
+        }
+    }
 
     #[test]
     fn a_seed_is_a_host_with_an_optional_port() {

@@ -3,16 +3,18 @@
 
 use clap::Subcommand;
 use mailrook_admin_cli::{self as admin_cli, CliError, Context};
-use mailrook_cluster::Node;
 use mailrook_config::Config;
-use mailrook_control::{FEATURE_LEVELS, JoinClusterError, NodeCredentialFiles, join_cluster};
+use mailrook_control::FEATURE_LEVELS;
+use mailrook_formation::{FormationError, SetupOutcome};
 use mailrook_privileges::{self as privileges, UnixIdentity};
 use mailrook_setup::read_token;
-use mailrook_types::NodeRole;
 use serde_json::json;
 
-use super::recover::{self, RecoverArguments};
-use crate::server::member;
+use super::{
+    cluster_secret::{self, SecretArguments},
+    recover::{self, RecoverArguments},
+};
+use crate::server::node_setup;
 
 /// Commands for the whole cluster.
 #[derive(Debug, Subcommand)]
@@ -20,9 +22,20 @@ pub enum ClusterCommand {
     /// Create a new cluster with this machine as its first node
     #[command(
         after_help = "Example:\n  mailrook cluster init\n  mailrook serve\n\nRun this once, on one machine; \
-         run `mailrook node join` on the others. The data directory must be new."
+         run `mailrook node join` on the others. The data directory must be new.\nRefuses while an \
+         address in cluster.seeds or cluster.founders belongs to a cluster."
     )]
-    Init,
+    Init {
+        /// Succeed without a change if the data directory already belongs to a cluster
+        #[arg(long)]
+        if_missing: bool,
+    },
+    /// Generate the secret with which nodes found and join a cluster, unless it exists
+    #[command(
+        after_help = "Examples:\n  mailrook cluster secret\n  mailrook cluster secret --renew\n\nCopy the \
+         file to all nodes. Renew it after removing a node or rotating the CA, which revoke it."
+    )]
+    Secret(SecretArguments),
     /// Commands handled by a running server.
     #[command(flatten)]
     Running(admin_cli::ClusterCommand),
@@ -63,6 +76,9 @@ pub enum NodeCommand {
     Join {
         /// Join token from `mailrook node token`; - reads it from standard input
         token: String,
+        /// Succeed without a change if this machine already belongs to the token's cluster
+        #[arg(long)]
+        if_missing: bool,
     },
     /// Commands handled by a running server.
     #[command(flatten)]
@@ -72,7 +88,8 @@ pub enum NodeCommand {
 /// Runs a cluster command.
 pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), CliError> {
     match command {
-        ClusterCommand::Init => init(context),
+        ClusterCommand::Init { if_missing } => init(context, if_missing),
+        ClusterCommand::Secret(arguments) => cluster_secret::run(arguments, context),
         ClusterCommand::Running(command) => admin_cli::run_cluster(command, context),
         ClusterCommand::Recover(arguments) => recover::run(&arguments, context),
     }
@@ -81,7 +98,7 @@ pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), Cli
 /// Runs a node command.
 pub fn run_node(command: NodeCommand, context: &Context) -> Result<(), CliError> {
     match command {
-        NodeCommand::Join { token } => join_as_node(context, &token),
+        NodeCommand::Join { token, if_missing } => join_as_node(context, &token, if_missing),
         NodeCommand::Running(command) => admin_cli::run_node(command, context),
     }
 }
@@ -119,53 +136,50 @@ pub(super) fn prepare_data_dir(config: &Config) -> Result<(), CliError> {
     privileges::make_data_dir(&config.store_dir(), None).map_err(at_fault)
 }
 
-fn init(context: &Context) -> Result<(), CliError> {
+fn init(context: &Context, if_missing: bool) -> Result<(), CliError> {
     let config = prepare(context)?;
-    if !config.has_role(NodeRole::Store) {
-        let text = "`roles` does not include \"store\": the first node of a cluster must hold replicas. Run \
-         this command on such a node, then run `mailrook node join` here";
-        return Err(CliError::Refused(text.to_owned()));
-    }
-    let shards = u32::try_from(config.store.shards).unwrap_or(u32::MAX);
-    let refused = |error: &dyn std::fmt::Display| CliError::Refused(error.to_string());
-    let (cluster, node) =
-        Node::create_first_node(&config.store_dir(), shards).map_err(|error| refused(&error))?;
-    NodeCredentialFiles::in_folder(config.cluster_dir())
-        .create_with_new_ca(cluster, node)
-        .map_err(|error| refused(&error))?;
-    let reply = json!({ "cluster": format!("{cluster:032x}"), "node": node.0 });
-    context.output.print(&reply, || {
-        format!(
-            "Created a new cluster with {} as its first node. Start it: {}\nTo add \
-             more nodes: mailrook node token",
-            config.cluster.name,
-            context.start_command(&config)
-        )
-    });
+    let outcome = run_setup(node_setup(&config, FEATURE_LEVELS).init(if_missing))?;
+    let done = format!(
+        "Created a new cluster with {} as its first node. Start it: {}\nTo add more nodes: \
+         mailrook node token",
+        config.cluster.name,
+        context.start_command(&config)
+    );
+    print_outcome(context, outcome, &done);
     Ok(())
 }
 
-fn join_as_node(context: &Context, token: &str) -> Result<(), CliError> {
+fn join_as_node(context: &Context, token: &str, if_missing: bool) -> Result<(), CliError> {
     let token = read_token(token)?;
     let config = prepare(context)?;
+    let outcome = run_setup(node_setup(&config, FEATURE_LEVELS).join(&token, if_missing))?;
+    let done = format!(
+        "{} has joined the cluster. Start it: {}",
+        config.cluster.name,
+        context.start_command(&config)
+    );
+    print_outcome(context, outcome, &done);
+    Ok(())
+}
+
+fn run_setup(
+    setup: impl Future<Output = Result<SetupOutcome, FormationError>>,
+) -> Result<SetupOutcome, CliError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(|error| CliError::Refused(error.to_string()))?;
-    let (store, folder) = (config.store_dir(), config.cluster_dir());
-    let member = member(&config, FEATURE_LEVELS);
-    let joining = join_cluster(&token, &config.cluster.seeds, &member, &store, &folder);
-    let (node, joined) = runtime.block_on(joining).map_err(|error| match error {
-        JoinClusterError::Unreachable(cause) => CliError::Unreachable(cause),
+    runtime.block_on(setup).map_err(|error| match error {
+        FormationError::Unreachable(cause) => CliError::Unreachable(cause),
         other => CliError::Refused(other.to_string()),
-    })?;
-    let reply = json!({ "cluster": format!("{:032x}", joined.cluster), "node": node.0 });
-    context.output.print(&reply, || {
-        format!(
-            "{} has joined the cluster. Start it: {}",
-            config.cluster.name,
-            context.start_command(&config)
-        )
+    })
+}
+
+fn print_outcome(context: &Context, outcome: SetupOutcome, done: &str) {
+    let cluster = format!("{:032x}", outcome.cluster);
+    let reply = json!({ "cluster": cluster, "node": outcome.node.0, "changed": outcome.changed });
+    context.output.print(&reply, || match outcome.changed {
+        true => done.to_owned(),
+        false => format!("This machine already belongs to cluster {cluster}; nothing was changed."),
     });
-    Ok(())
 }

@@ -5,6 +5,7 @@
 
 mod check;
 mod cluster;
+mod cluster_secret;
 mod completion;
 mod config;
 pub mod mailq;

@@ -15,9 +15,7 @@ use std::{
 
 use mailrook_admin_api::{AdminClient, AdminRequest, ClusterStatus};
 use mailrook_admin_cli::{CliError, Output};
-use mailrook_cluster::Node;
 use mailrook_config::{Config, ListenAddress};
-use mailrook_control::{NodeCredentialFiles, join_cluster};
 use mailrook_privileges::make_data_dir;
 use mailrook_setup::{CertificateSubject, SERVICES, SelfSignedCertificateFiles};
 use mailrook_transport::JoinToken;
@@ -32,7 +30,7 @@ use super::{
     DOMAIN, DevArgs, DevDirectory, NodeInfo, PORT_ATTEMPTS, ReadyLine, SERVER_PORTS, accounts,
     administrator, banner, config_text, free_ports, levels, ports_outside_range,
 };
-use crate::{process, server::member};
+use crate::{process, server::node_setup};
 
 /// Maximum number of nodes. Three nodes suffice to survive a node failure; more than nine overload
 /// the machine.
@@ -283,24 +281,14 @@ fn prepare(
 
 /// Initializes a node's data directory, unless an earlier run did.
 async fn begin(members: &[ClusterProcess], at: usize) -> Result<(), String> {
-    let config = &members[at].config;
-    let (store, folder) = (config.store_dir(), config.cluster_dir());
-    make_data_dir(&store, None).map_err(|error| error.to_string())?;
-    let known = Node::read_identity(&store).map_err(|error| error.to_string())?;
-    if known.is_some() {
-        return Ok(());
-    }
-    if at == 0 {
-        let shards = u32::try_from(config.store.shards).unwrap_or(u32::MAX);
-        let (cluster, node) =
-            Node::create_first_node(&store, shards).map_err(|error| error.to_string())?;
-        let founded = NodeCredentialFiles::in_folder(&folder).create_with_new_ca(cluster, node);
-        return founded.map_err(|error| error.to_string());
-    }
-    let token = token(&members[0]).await?;
-    let member = member(config, levels()?);
-    let joined = join_cluster(&token, &[], &member, &store, &folder).await;
-    joined.map(drop).map_err(|error| error.to_string())
+    let setup = node_setup(&members[at].config, levels()?);
+    make_data_dir(&setup.store_dir, None).map_err(|error| error.to_string())?;
+    let outcome = match setup.existing().map_err(|error| error.to_string())? {
+        Some(existing) => Ok(existing),
+        None if at == 0 => setup.init(false).await,
+        None => setup.join(&token(&members[0]).await?, false).await,
+    };
+    outcome.map(drop).map_err(|error| error.to_string())
 }
 
 async fn token(first: &ClusterProcess) -> Result<JoinToken, String> {

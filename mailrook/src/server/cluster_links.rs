@@ -10,6 +10,7 @@ use mailrook_control::{
     ControlServiceContext, MemberList, NodeConfig, NodeCredentialFiles, NodeCredentialStore,
     PeerAdmission, QuorumRecoveredGroups,
 };
+use mailrook_formation::FormationService;
 use mailrook_store_api::{AccountDirectory, meta::FeatureLevels};
 use mailrook_store_client::StoreClient;
 use mailrook_transport::{
@@ -37,6 +38,8 @@ pub struct ClusterLinks {
     pub admission: Arc<PeerAdmission>,
     /// Handles control requests from other nodes.
     pub control_service: Arc<ControlService>,
+    /// Admits nodes by the cluster secret, if one is configured.
+    pub formation: Option<Arc<FormationService>>,
     /// Metrics of the account moves that this node performs.
     pub moves: Arc<AccountMoveMetrics>,
     recovered: Arc<QuorumRecoveredGroups>,
@@ -58,7 +61,8 @@ impl ClusterLinks {
                 "{} is empty. With [cluster] listen set, no store is created automatically, so \
                  that an empty disk is not mistaken for a new cluster. Run `mailrook cluster \
                  init` on the first node, or `mailrook node join TOKEN` on an additional node; \
-                 `mailrook node token` on a member prints the token",
+                 `mailrook node token` on a member prints the token. Or set cluster.founders: see \
+                 docs/guides/cluster/forming.md",
                 dir.display()
             ));
         };
@@ -96,6 +100,11 @@ impl ClusterLinks {
             join_handler: Some(control_service.join_handler()),
         };
         let tls = Arc::new(TlsNetwork::new(options).map_err(|error| error.to_string())?);
+        let secret_file = config.cluster.secret_file.clone();
+        let formation = secret_file.map(|file| FormationService::new(cluster, file));
+        if let Some(formation) = &formation {
+            tls.set_formation_handler(Arc::clone(formation) as _);
+        }
         if levels.highest >= Feature::Relaying.level() {
             tls.enable_relaying();
         }
@@ -119,6 +128,7 @@ impl ClusterLinks {
             admission,
             recovered,
             control_service,
+            formation,
             moves: Arc::default(),
         })
     }
@@ -181,7 +191,8 @@ impl ClusterLinks {
     }
 }
 
-async fn listeners(addresses: &[ListenAddress]) -> Result<Vec<TcpListener>, String> {
+/// Binds the cluster port.
+pub(super) async fn listeners(addresses: &[ListenAddress]) -> Result<Vec<TcpListener>, String> {
     let mut listeners = Vec::new();
     for address in addresses {
         let bound = match address {

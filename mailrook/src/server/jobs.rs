@@ -13,8 +13,8 @@ use murder_proxy::{follow_client_drain, share_ticket_keys};
 use tokio::time::sleep;
 
 use super::{
-    RunningServer, accept::MailPort, clock, file_watch, health, housekeeping, services::Services,
-    shared_limits,
+    RunningServer, accept::MailPort, clock, file_watch, formation, health, housekeeping,
+    services::Services, shared_limits,
 };
 
 /// Interval between checks for certificates that were not renewed. A reload checks them as well.
@@ -34,6 +34,7 @@ pub(super) fn start(
     clock::start(jobs, running);
     health::start_monitoring(jobs, running, services.store.local());
     start_store_jobs(jobs, running, services);
+    formation::start_jobs(jobs, &services.store, &running.scrub);
     start_tls_jobs(jobs, running);
     jobs.spawn("file-watch", Arc::clone(running), |running| {
         Box::pin(file_watch::run(running))

@@ -17,6 +17,7 @@ mod early_listeners;
 mod failed_logins;
 mod file_watch;
 mod filter;
+mod formation;
 mod former_metrics;
 mod health;
 mod housekeeping;
@@ -64,11 +65,11 @@ use web::NodeSite;
 
 use crate::logging::LogHandle;
 
+pub use formation::node_setup;
 pub use listen::CONSOLE;
 pub use oauth::sign_on_client;
 pub use running_server::RunningServer;
 pub use start_error::StartError;
-pub use store::member;
 
 /// Time to wait at the end of a shutdown until it is recorded as clean.
 const RECORD_STOP_TIMEOUT: Duration = Duration::from_secs(1);

@@ -22,6 +22,7 @@ use mailrook_control::{
     AccountMoveMetrics, ControlService, NodeConfig, NodeCredentialStore, PeerAddressRegistry,
     PeerAdmission, RepairService,
 };
+use mailrook_formation::FormationService;
 use mailrook_health::ObservedDirectory;
 use mailrook_privileges::make_data_dir;
 use mailrook_store_api::{
@@ -39,6 +40,7 @@ use tracing::{info, warn};
 
 use super::{
     cluster_links::ClusterLinks,
+    formation::{converge, node_setup},
     random,
     startup_status::{OPENING, StartupStatus},
 };
@@ -93,6 +95,8 @@ pub struct ClusterServices {
     pub admission: Arc<PeerAdmission>,
     /// Handles requests from other nodes.
     pub control_service: Arc<ControlService>,
+    /// Admits nodes by the cluster secret, if one is configured.
+    pub formation: Option<Arc<FormationService>>,
     /// Metrics of the account moves that this node performs.
     pub moves: Arc<AccountMoveMetrics>,
     controller: JoinHandle<()>,
@@ -203,6 +207,9 @@ impl StoreServices {
             store.warn_if_shard_count_differs(config.store.shards);
         }
         store.announce_first_shards().await?;
+        store
+            .finish_forming(&node_setup(config, levels), starting)
+            .await?;
         Ok(store)
     }
 
@@ -361,6 +368,7 @@ impl ClusterServices {
             peers: Arc::clone(&links.peers),
             admission: Arc::clone(&links.admission),
             control_service: Arc::clone(&links.control_service),
+            formation: links.formation.clone(),
             moves: Arc::clone(&links.moves),
             controller: links.connect(node, client, Arc::clone(&reached) as _, member),
             reached,
@@ -424,6 +432,7 @@ impl NodeOpenOptions<'_> {
         if self.config.cluster.listen.is_empty() {
             return Ok((None, self.open_node(None).await.map_err(text)?));
         }
+        converge(self.config, self.levels, self.starting).await?;
         let links = self.open_links().await?;
         let error = match self.open_node(Some(&links)).await {
             Ok(node) => return Ok((Some(links), node)),

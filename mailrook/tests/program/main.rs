@@ -25,6 +25,7 @@ mod dev;
 mod devices;
 mod draining;
 mod erasure;
+mod forming;
 mod fronts;
 mod harness;
 mod health;

@@ -4,9 +4,10 @@ use std::{path::Path, time::Duration};
 
 use mailrook_admin_api::{Finding, ServerStatus, Severity, Subsystem};
 use mailrook_health::{
-    LoginSettings, catch_ups, certificate_infos, failed_orders, failing_catch_up, garbage_problems,
-    job_problem, latency_problem, link_problems, logged_error_problem, memory_problems,
-    missing_ldap_users, node_memory, refused_ldap_users, repair_problem, stalled_maintenance,
+    LoginSettings, catch_ups, certificate_infos, cluster_secret_problem, failed_orders,
+    failing_catch_up, foreign_cluster_problems, garbage_problems, job_problem, latency_problem,
+    link_problems, logged_error_problem, memory_problems, missing_ldap_users, node_memory,
+    refused_ldap_users, repair_problem, stalled_maintenance,
 };
 use mailrook_hooks::HookStatus;
 use mailrook_sender::{BackendTransport, RelayDenial};
@@ -109,6 +110,10 @@ impl RunningServer {
         let (name, jobs) = (self.config.read().cluster.name.clone(), job_statuses());
         problems.extend(jobs.iter().filter_map(|job| job_problem(host, &name, job)));
         problems.extend(self.crashes.problem(&name));
+        problems.extend(self.local_node().iter().flat_map(foreign_cluster_problems));
+        let secret =
+            (self.store.read().as_ref()).and_then(|store| store.formation()?.secret_problem());
+        problems.extend(secret.map(|cause| cluster_secret_problem(&name, &cause)));
         if let Some(node) = self.local_node().map(|store| store.node) {
             let health = node.health();
             problems.extend(latency_problem(&name, &health));

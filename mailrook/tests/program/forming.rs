@@ -1,0 +1,120 @@
+//! Founding and joining: what is refused, what waits, and what can be repeated.
+
+use std::fs;
+
+use crate::{
+    by_hand::{Machines, Node, until},
+    harness::Session,
+};
+
+fn addresses(nodes: &[Node]) -> Vec<String> {
+    let ports = nodes.iter().map(|node| node.port("cluster"));
+    ports.map(|port| format!("127.0.0.1:{port}")).collect()
+}
+
+/// Machines that share a secret, of which the first `founders` found the cluster.
+fn configured(count: u16, founders: usize) -> Machines {
+    let machines = Machines::new(count);
+    let (founders, secret) = (
+        addresses(&machines.nodes[..founders]),
+        machines.data("secret"),
+    );
+    for node in &machines.nodes {
+        node.configure(&format!(
+            "founders = {founders:?}\nsecret_file = {secret:?}\n"
+        ));
+    }
+    assert!(changes(&machines.nodes[0], &["cluster", "secret"]));
+    machines
+}
+
+fn changes(node: &Node, command: &[&str]) -> bool {
+    let reply = node.json(&[command, &["--json"][..]].concat()).unwrap();
+    reply["changed"].as_bool().unwrap()
+}
+
+fn edit(node: &Node, from: &str, to: &str) {
+    let text = fs::read_to_string(node.config()).unwrap();
+    fs::write(node.config(), text.replace(from, to)).unwrap();
+}
+
+fn until_status_says(node: &Node, words: &str) {
+    until(words, || {
+        let (_, printed, _) = node.run(&["status", "--json"]);
+        printed.contains(words).then_some(()).ok_or(printed)
+    });
+}
+
+#[test]
+fn founders_wait_for_each_other_and_serve_only_with_three_voters() {
+    let mut machines = configured(3, 3);
+    let nodes = &mut machines.nodes;
+    edit(&nodes[2], "[store]\n", "[store]\ncreate = false\n");
+    nodes.iter_mut().for_each(Node::serve);
+    let reason = "store.create = false forbids";
+    nodes[0].until_not_ready(reason);
+    until_status_says(&nodes[0], reason);
+    let (_, greeting) = Session::open(nodes[0].port("smtp"));
+    assert!(greeting.starts_with("421"), "{greeting}");
+    assert!(nodes[0].log().contains(reason));
+
+    nodes[2].kill();
+    edit(&nodes[2], "create = false\n", "");
+    nodes[2].serve();
+    nodes[0].until_started();
+    let status = nodes[0].json(&["status", "--json"]).unwrap();
+    let groups = status["cluster"]["groups"].as_array().unwrap();
+    let voters = groups
+        .iter()
+        .map(|group| group["voters"].as_array().unwrap().len());
+    assert_eq!(Vec::from_iter(voters), [3, 3, 3], "{status}");
+}
+
+#[test]
+fn running_node_is_not_replaced_and_rotation_needs_a_new_secret() {
+    let mut machines = configured(2, 1);
+    let nodes = &mut machines.nodes;
+    assert!(!changes(&nodes[0], &["cluster", "secret"]));
+    edit(&nodes[1], "name = \"n2\"", "name = \"n1\"");
+    nodes.iter_mut().for_each(Node::serve);
+    nodes[1].until_not_ready("cannot replace the former node n1: it is still running");
+    nodes[1].kill();
+    edit(&nodes[1], "name = \"n1\"", "name = \"n2\"");
+
+    nodes[0].until_ready();
+    nodes[0].done(&["cluster", "rotate-ca"]);
+    nodes[1].serve();
+    nodes[1].until_not_ready("secret was revoked");
+    until_status_says(&nodes[0], "secret was revoked");
+    assert!(changes(&nodes[0], &["cluster", "secret", "--renew"]));
+    nodes[1].until_started();
+}
+
+#[test]
+fn repeated_start_script_founds_no_second_cluster() {
+    let mut machines = Machines::new(2);
+    let data = machines.data("n2");
+    let nodes = &mut machines.nodes;
+    let init = ["cluster", "init", "--if-missing"];
+    assert!(changes(&nodes[0], &init));
+    nodes[0].serve();
+    let token = nodes[0].token();
+    assert!(!changes(&nodes[0], &init));
+    let join = ["node", "join", token.as_str(), "--if-missing"];
+    assert!(changes(&nodes[1], &join));
+    assert!(!changes(&nodes[1], &join));
+    nodes[1].refused(&join[..3]);
+
+    fs::remove_dir_all(data).unwrap();
+    let seeds = format!("seeds = {:?}\n", addresses(nodes));
+    nodes[1].configure(&seeds);
+    let said = nodes[1].refused(&init);
+    assert!(said.contains("already belongs to cluster"), "{said}");
+
+    edit(&nodes[1], &seeds, "");
+    let foreign = nodes[1].json(&["cluster", "init", "--json"]).unwrap();
+    let said = nodes[1].refused(&join);
+    assert!(said.contains("the token is for cluster"), "{said}");
+    nodes[1].serve();
+    until_status_says(&nodes[0], foreign["cluster"].as_str().unwrap());
+}

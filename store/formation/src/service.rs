@@ -1,0 +1,273 @@
+//! A member's part in formation: it holds back a new cluster until that is replicated, and gives
+//! join tokens to machines that prove the secret.
+
+mod replacement;
+
+use std::{
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use mailrook_cluster::Node;
+use mailrook_control::{
+    ClusterState, NodeCredentialStore, cluster_trust, fetch_cluster_state, node_records,
+};
+use mailrook_placement::MaskedFaults;
+use mailrook_store_api::{
+    AccountDirectory, DirectoryCalls, StoreError,
+    meta::{NodeRecord, NodeState, meta_command},
+    shared_state::{Codec, Setting},
+};
+use mailrook_transport::{
+    ChannelBinding, ClusterNetwork, FormationHandler, JoinToken, NodeRequestError,
+};
+use mailrook_types::Timestamp;
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+
+use crate::{
+    FormationError, NodeSetup, WaitObserver, commitment,
+    decision::{MachineState, unreplicated_groups},
+    protocol::{Request, Response, VerifiedRequest, failed},
+    revocation::{Removals, SECRET_HISTORY},
+    secret::ClusterSecret,
+};
+
+/// Number of founders; set only until a new cluster is replicated.
+const FORMING: Setting<'static, usize> = Setting::new("cluster-forming", Codec::VERSIONED);
+
+/// Interval between checks of a new cluster's replicas.
+const FORMING_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Interval between checks of the secret file.
+const SECRET_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Lifetime of a token, which its recipient uses at once.
+const TOKEN_LIFETIME: Duration = Duration::from_secs(60);
+
+/// Time after which a silent directory is reported to the joining node.
+const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(3);
+
+const NO_DIRECTORY: &str = "it is starting, or the cluster has no quorum: start the other members, \
+                            or see docs/guides/cluster/forming.md if their data is lost";
+
+const REVOKED: &str = "the cluster secret was revoked by a node's removal or a new CA: run \
+                       `mailrook cluster secret --renew`, and copy the file to all nodes";
+
+/// Collects the damage that the reachable nodes know of.
+pub type FaultSource = Box<dyn Fn(ClusterState) -> BoxFuture<'static, MaskedFaults> + Send + Sync>;
+
+/// Handles to a member whose store is open.
+pub struct RunningMember {
+    /// Replicas on this node.
+    pub node: Arc<Node>,
+    /// The cluster's directory, without a cache.
+    pub directory: Arc<dyn AccountDirectory>,
+    /// Network to the other nodes.
+    pub network: Arc<dyn ClusterNetwork>,
+    /// Credentials of this node.
+    pub credentials: Arc<NodeCredentialStore>,
+}
+
+/// Serves formation requests on a member. Until it is [started](FormationService::start), it only
+/// reports that the cluster exists.
+pub struct FormationService {
+    cluster: u128,
+    secret_file: PathBuf,
+    member: OnceLock<RunningMember>,
+    faults: OnceLock<FaultSource>,
+    secret_problem: Mutex<Option<String>>,
+}
+
+impl FormationService {
+    /// Creates the service of a member of `cluster`.
+    pub fn new(cluster: u128, secret_file: PathBuf) -> Arc<FormationService> {
+        Arc::new(FormationService {
+            cluster,
+            secret_file,
+            member: OnceLock::new(),
+            faults: OnceLock::new(),
+            secret_problem: Mutex::default(),
+        })
+    }
+
+    /// Starts admitting nodes, and returns once the cluster may serve clients.
+    ///
+    /// # Errors
+    /// Fails if the founding cannot be recorded.
+    pub async fn start(
+        &self,
+        member: RunningMember,
+        setup: &NodeSetup,
+        on_wait: WaitObserver<'_>,
+    ) -> Result<(), FormationError> {
+        // The coordinator keeps its commitment until the directory holds back every node that joins.
+        if commitment::load(&setup.cluster_dir)?.is_some() {
+            let (directory, founders) = (&*member.directory, setup.founders.len());
+            if node_records(directory).await?.len() <= 1 {
+                FORMING.put(directory, Some(&founders)).await?;
+            }
+            commitment::save(&setup.cluster_dir, None)?;
+        }
+        let member = self.member.get_or_init(|| member);
+        while let Err(reason) = member.finish_forming().await {
+            on_wait(&reason.to_string());
+            sleep(FORMING_CHECK_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Enables replacements in a cluster that holds mail. Only the first call has an effect.
+    pub fn set_fault_source(&self, source: FaultSource) {
+        let _ = self.faults.set(source);
+    }
+
+    /// Follows the secret file, so that the next removal or CA rotation revokes its contents even if
+    /// no node has joined with them. Never returns.
+    pub async fn watch_secret(&self) {
+        loop {
+            match self.check_secret_file().await {
+                // An unreachable directory is reported separately.
+                Err(FormationError::Unreachable(_)) => {}
+                checked => {
+                    *self.secret_problem.lock() = checked.err().map(|error| error.to_string());
+                }
+            }
+            sleep(SECRET_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Reason why no node can join with this member's secret, with a remedy.
+    pub fn secret_problem(&self) -> Option<String> {
+        self.secret_problem.lock().clone()
+    }
+
+    fn member(&self) -> Result<&RunningMember, FormationError> {
+        self.member.get().ok_or_else(|| failed(NO_DIRECTORY))
+    }
+
+    async fn check_secret_file(&self) -> Result<(), FormationError> {
+        let secret = ClusterSecret::read(&self.secret_file)?;
+        let member = self.member()?;
+        let nodes = node_records(&*member.directory).await?;
+        member.adopt_secret(&secret, &nodes).await
+    }
+
+    async fn issue_token(
+        &self,
+        secret: &ClusterSecret,
+        name: &str,
+        address: &str,
+    ) -> Result<JoinToken, FormationError> {
+        let member = self.member()?;
+        let nodes = timeout(DIRECTORY_TIMEOUT, node_records(&*member.directory)).await;
+        let nodes = nodes.map_err(|_| failed(NO_DIRECTORY))??;
+        member.adopt_secret(secret, &nodes).await?;
+        let former =
+            (nodes.iter()).find(|node| node.is_member() && node.name.eq_ignore_ascii_case(name));
+        if let Some(former) = former {
+            member.check_replaceable(former, self.faults.get()).await?;
+        }
+        let ca = member.credentials.status().issuer;
+        let ca = ca.ok_or_else(|| failed("it is renewing its certificate"))?;
+        let token = JoinToken::new(ca, self.cluster, vec![address.to_owned()]).map_err(failed)?;
+        let expires = Timestamp::now().saturating_add(TOKEN_LIFETIME);
+        let add = meta_command::add_join_token(token.secret_hash(), expires);
+        member.directory.write(add).await??;
+        // Last, because it cannot be undone.
+        if let Some(former) = former {
+            member.remove_former(former, &removals(&nodes)).await?;
+        }
+        Ok(token)
+    }
+
+    async fn answer(
+        &self,
+        binding: ChannelBinding,
+        request: Bytes,
+    ) -> Result<Bytes, NodeRequestError> {
+        let verified = VerifiedRequest::new(&self.secret_file, binding, &request)?;
+        let cluster = self.cluster;
+        let response = match &verified.request {
+            Request::State => Response::State(MachineState::Member { cluster }),
+            Request::Token {
+                name,
+                member_address,
+            } => {
+                let token = self
+                    .issue_token(&verified.secret, name, member_address)
+                    .await;
+                let token = token.map_err(NodeRequestError::refused)?;
+                Response::Token(token.encode().to_string())
+            }
+        };
+        verified.respond(&response)
+    }
+}
+
+impl FormationHandler for FormationService {
+    fn handle_formation(
+        &self,
+        binding: ChannelBinding,
+        request: Bytes,
+    ) -> BoxFuture<'_, Result<Bytes, NodeRequestError>> {
+        Box::pin(self.answer(binding, request))
+    }
+}
+
+impl RunningMember {
+    async fn cluster_state(&self) -> Result<ClusterState, StoreError> {
+        fetch_cluster_state(&*self.directory, &self.node, &self.network).await
+    }
+
+    /// Succeeds if the cluster is or has ever been replicated.
+    async fn finish_forming(&self) -> Result<(), FormationError> {
+        let Some(founders) = FORMING.get(&*self.directory).await? else {
+            return Ok(());
+        };
+        let state = self.cluster_state().await?;
+        let input = state.to_planner_view(|_| Duration::ZERO);
+        let missing = unreplicated_groups(&input, founders);
+        // Until the first node has registered, no group is reported.
+        if missing > 0 || input.groups.is_empty() {
+            let running = state.reports.len();
+            return Err(FormationError::Refused(format!(
+                "{running} of {founders} nodes are running, and {missing} groups still lack replicas"
+            )));
+        }
+        Ok(FORMING.put(&*self.directory, None).await?)
+    }
+
+    /// Adopts a new secret, and refuses a revoked one.
+    async fn adopt_secret(
+        &self,
+        secret: &ClusterSecret,
+        nodes: &[NodeRecord],
+    ) -> Result<(), FormationError> {
+        let trust = cluster_trust(&*self.directory).await?;
+        let trust = trust.ok_or_else(|| failed("it is creating the cluster's CA"))?;
+        let newest_ca = trust.successor.unwrap_or(trust.signer);
+        let removals = removals(nodes);
+        SECRET_HISTORY
+            .update(&*self.directory, |history| {
+                let mut history = history.unwrap_or_default();
+                match history.adopt(secret.fingerprint(), &newest_ca, &removals) {
+                    true => Ok(Some(history)),
+                    false => Err(FormationError::Refused(REVOKED.to_owned())),
+                }
+            })
+            .await?;
+        Ok(())
+    }
+}
+
+fn removals(nodes: &[NodeRecord]) -> Removals {
+    let removed = nodes.iter().filter_map(|node| match node.state {
+        NodeState::Removed { at } => Some((node.id, at)),
+        _ => None,
+    });
+    removed.collect()
+}
