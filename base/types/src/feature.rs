@@ -131,6 +131,7 @@ features! {
     Rollbacks = 15, "resuming backups after a rollback";
     LostBodies = 15, "passing over damaged mail in a move or catch-up";
     ContentDigests = 15, "comparing replicas by their decoded mail";
+    JobEdits = 15, "splitting or redirecting a queued job";
     RecipientDelimiters = 15, "changing the recipient delimiter";
     LmtpSockets = 15, "LMTP to a Unix socket";
 }

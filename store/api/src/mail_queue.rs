@@ -6,11 +6,11 @@ use futures::FutureExt;
 use mailrook_shard::{
     BodyChunk, BodySource, ClaimedJobBatch, Custody, DeduplicationKey, DeliveryJobAction,
     DeliveryJobId, DeliveryJobInfo, DeliveryJobReport, EnqueueAckConfirmation, EnqueueResult,
-    JobClaimId, JobClaimRequest, JobHold, JobReportOutcome, NewDeliveryJob, NewMessageBody,
-    NewQueuedMessage, QueueAnswer, QueueCommand, QueueCommandCall, QueueQuery, QueueReply,
-    QueueSummary, QueuedEnvelope, QueuedMessageId, QueuedMessageInfo, QueuedMessageOrigin,
-    QueuedRecipient, TransportRequirements, UndeliverableCursor, UndeliverablePage, queue_command,
-    queue_query,
+    JobClaimId, JobClaimRequest, JobEdit, JobEditOutcome, JobHold, JobReportOutcome, JobSelection,
+    NewDeliveryJob, NewMessageBody, NewQueuedMessage, QueueAnswer, QueueCommand, QueueCommandCall,
+    QueueQuery, QueueReply, QueueSummary, QueuedEnvelope, QueuedMessageId, QueuedMessageInfo,
+    QueuedMessageOrigin, QueuedRecipient, TransportRequirements, UndeliverableCursor,
+    UndeliverablePage, queue_command, queue_query,
 };
 use mailrook_types::{Address, BlobHash, Domain, ReversePath, ShardId, StoreClientId, Timestamp};
 
@@ -295,6 +295,17 @@ pub trait MailQueue: Send + Sync + 'static {
         hold: JobHold,
     ) -> StoreFuture<'_, u32> {
         Box::pin(self.write_queue(shard, queue_command::hold(jobs, hold)))
+    }
+
+    /// Changes chosen recipients of jobs atomically. Requires
+    /// [`Feature::JobEdits`](mailrook_types::Feature::JobEdits).
+    fn edit_jobs(
+        &self,
+        shard: ShardId,
+        jobs: Vec<JobSelection>,
+        edit: JobEdit,
+    ) -> StoreFuture<'_, Vec<JobEditOutcome>> {
+        Box::pin(self.write_queue(shard, queue_command::edit_jobs(jobs, Box::new(edit))))
     }
 
     /// Deletes those of the jobs that have been held as undeliverable since before `held_before`,

@@ -198,6 +198,9 @@ impl ShardCommand {
             // POP3 sessions delete mail, and none can start without the lock, which is small and
             // removed again.
             ShardCommand::MaildropLock(_) => true,
+            ShardCommand::Queue(QueueCommand::Edit { edit, .. }) => {
+                !matches!(**edit, crate::JobEdit::Hold(_))
+            }
             // A queued message takes space; all other commands help to send it.
             ShardCommand::Queue(command) => !matches!(
                 command,

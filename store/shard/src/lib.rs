@@ -16,6 +16,7 @@ mod contacts;
 mod custody;
 mod delivery;
 mod email;
+mod job_edit;
 pub mod limits;
 mod maildrop_lock;
 mod query;
@@ -69,6 +70,7 @@ pub use email::{
     EmailChanges, EmailDetail, EmailLocation, EmailRecord, EmailUpdate, EmailsUpdated,
     MailboxListChanges, MailboxesUpdate,
 };
+pub use job_edit::{JobEdit, JobEditOutcome, JobSelection, Redirection};
 pub use maildrop_lock::{
     MaildropLockAction, MaildropLockCommand, MaildropLockHolder, MaildropLockReply,
 };

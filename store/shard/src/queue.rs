@@ -22,8 +22,9 @@ pub use mailrook_types::{DeliveryJobId, QueuedMessageId};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Custody, DeduplicationKey, JobHold, LocalTarget, MessageProvenance, NewMessageBody,
-    UndeliverableCursor, UndeliverablePage, transmissions::TRANSMISSIONS_TABLE,
+    Custody, DeduplicationKey, JobEdit, JobEditOutcome, JobHold, JobSelection, LocalTarget,
+    MessageProvenance, NewMessageBody, UndeliverableCursor, UndeliverablePage,
+    transmissions::TRANSMISSIONS_TABLE,
 };
 
 /// Returns the table slot that stores the transmissions for a deduplication key. The shard that
@@ -107,6 +108,14 @@ pub enum QueueCommand {
         jobs: Vec<DeliveryJobId>,
         /// Jobs whose hold began at or after this time stay.
         held_before: Timestamp,
+    },
+    /// Changes chosen recipients of jobs, and no others. Answered by [`QueueReply::Edited`]. Since
+    /// [`Feature::JobEdits`](mailrook_types::Feature::JobEdits).
+    Edit {
+        /// Recipients of at most [`JOBS_CHANGED_MAX`](crate::limits::JOBS_CHANGED_MAX) jobs.
+        jobs: Vec<JobSelection>,
+        /// The change.
+        edit: Box<JobEdit>,
     },
 }
 
@@ -372,6 +381,8 @@ pub enum QueueReply {
     Recalled(bool),
     /// Jobs that were deleted.
     Expired(Vec<DeliveryJobId>),
+    /// Outcome for each selection, in order.
+    Edited(Vec<JobEditOutcome>),
 }
 
 /// Result of queueing a message.

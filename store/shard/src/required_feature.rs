@@ -99,6 +99,7 @@ impl QueueCommand {
             Self::EnqueueTransmission { .. } => Feature::LateTransmissions,
             Self::Recall(..) => Feature::UndoSend,
             Self::Hold { .. } | Self::Expire { .. } => Feature::Custody,
+            Self::Edit { .. } => Feature::JobEdits,
         }
     }
 }

@@ -258,6 +258,7 @@ fn listed_job(
         None if record.held => DeliveryJobState::Held,
         None => DeliveryJobState::Waiting,
     };
+    let expires = record.expires(&message.envelope);
     let left = record
         .recipients
         .into_iter()
@@ -270,7 +271,7 @@ fn listed_job(
         recipients: left.map(|(recipient, _)| recipient).collect(),
         size: message.size,
         received: message.envelope.received,
-        expires: message.envelope.expires,
+        expires,
         due: Timestamp(record.due_ms),
         attempts: record.attempts,
         state: standing,

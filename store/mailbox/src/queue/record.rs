@@ -63,13 +63,17 @@ pub(crate) struct DeliveryJobRecord {
     /// Owner and reason, if the job is held and they are known. Stored by [`StoredJob::V2`].
     #[serde(skip)]
     pub hold: Option<JobHold>,
+    /// Time by which holds have postponed the job's expiry. Stored by [`StoredJob::V3`].
+    #[serde(skip)]
+    pub extension_ms: i64,
 }
 
-/// Stored form of a job. The second version is written only for a job with a [`JobHold`].
+/// Stored form of a job. Each job is written in the first version that can express it.
 #[derive(Serialize, Deserialize)]
 enum StoredJob<Job, Hold> {
     V1(Job),
     V2(Job, Hold),
+    V3(Job, Option<Hold>, i64),
 }
 
 /// True if delivery to a recipient has succeeded or failed permanently.
@@ -78,6 +82,7 @@ pub(crate) type IsDone = bool;
 impl DeliveryJobRecord {
     pub(crate) fn encode(&self) -> Vec<u8> {
         mailrook_kv::encode(&match &self.hold {
+            hold if self.extension_ms != 0 => StoredJob::V3(self, hold.as_ref(), self.extension_ms),
             None => StoredJob::V1(self),
             Some(hold) => StoredJob::V2(self, hold),
         })
@@ -91,7 +96,17 @@ impl DeliveryJobRecord {
                 hold: Some(hold),
                 ..job
             },
+            StoredJob::V3(job, hold, extension_ms) => DeliveryJobRecord {
+                hold,
+                extension_ms,
+                ..job
+            },
         })
+    }
+
+    /// Time at which attempts of this job stop.
+    pub(crate) fn expires(&self, envelope: &QueuedEnvelope) -> Timestamp {
+        Timestamp(envelope.expires.0.saturating_add(self.extension_ms))
     }
 
     /// Start of the hold, if the job is held as undeliverable.
@@ -171,6 +186,7 @@ mod tests {
             held: true,
             claim: None,
             hold: None,
+            extension_ms: 0,
         }
     }
 
@@ -223,6 +239,17 @@ mod tests {
     fn undeliverable_totals_keep_their_format() {
         let totals = Versioned::V1(UndeliverableTotals { jobs: 2, bytes: 9 });
         assert_eq!(mailrook_kv::encode(&totals), b"\x00\x02\x09");
+    }
+
+    #[test]
+    fn extended_job_keeps_its_format() {
+        let job = DeliveryJobRecord {
+            extension_ms: 4,
+            ..job()
+        };
+        let bytes = b"\x02\x06b.test\x00\x02\x03\x00\x01\x00\x00\x08";
+        assert_eq!(job.encode(), bytes);
+        assert_eq!(DeliveryJobRecord::decode(bytes), Ok(job));
     }
 
     #[test]

@@ -4,8 +4,8 @@ use mailrook_types::{StoreClientId, Timestamp, calls};
 
 use crate::{
     ClaimedJobBatch, DeliveryJobAction, DeliveryJobId, DeliveryJobReport, EnqueueAckConfirmation,
-    EnqueueCommand, EnqueueResult, JobClaimId, JobClaimRequest, JobHold, JobReportOutcome,
-    NewQueuedMessage, QueueCommand, QueueReply,
+    EnqueueCommand, EnqueueResult, JobClaimId, JobClaimRequest, JobEdit, JobEditOutcome, JobHold,
+    JobReportOutcome, JobSelection, NewQueuedMessage, QueueCommand, QueueReply,
 };
 
 calls! {
@@ -88,5 +88,11 @@ calls! {
     pub fn expire(jobs: Vec<DeliveryJobId>, held_before: Timestamp) -> Vec<DeliveryJobId> {
         QueueCommand::Expire { jobs, held_before };
         QueueReply::Expired(expired) => expired,
+    }
+
+    /// Changes chosen recipients of jobs.
+    pub fn edit_jobs(jobs: Vec<JobSelection>, edit: Box<JobEdit>) -> Vec<JobEditOutcome> {
+        QueueCommand::Edit { jobs, edit };
+        QueueReply::Edited(outcomes) => outcomes,
     }
 }

@@ -221,8 +221,9 @@ impl<'w> ClaimBuilder<'w> {
         id: DeliveryJobId,
         old: DeliveryJobRecord,
     ) -> HandlerResult<()> {
-        let message = edit::message(queue.view.as_read_view(), id.message)?
+        let mut message = edit::message(queue.view.as_read_view(), id.message)?
             .ok_or(Damage("a job's message is missing"))?;
+        message.envelope.expires = old.expires(&message.envelope);
         let claim = *self.claim.get_or_insert_with(|| queue.next_claim());
         let new = DeliveryJobRecord {
             claim: Some(claim),

@@ -246,6 +246,7 @@ pub(super) fn write_message(
             held,
             claim: None,
             hold: job.hold.map(JobHold::truncated),
+            extension_ms: 0,
         };
         queue.add_job(id, &record)?;
         ids.push(id);
@@ -255,7 +256,10 @@ pub(super) fn write_message(
 
 /// Refuses a message that exceeds the queue's limits.
 pub(crate) fn require_bounds(message: &NewQueuedMessage) -> HandlerResult<()> {
-    let jobs = &message.jobs;
+    require_job_bounds(&message.jobs)
+}
+
+pub(super) fn require_job_bounds(jobs: &[NewDeliveryJob]) -> HandlerResult<()> {
     let refused = |text: String| Err(CommandRefusal::Limit(text).into());
     if jobs.is_empty() || jobs.len() > JOBS_PER_MESSAGE_MAX {
         return refused(format!(

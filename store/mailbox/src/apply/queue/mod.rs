@@ -8,6 +8,9 @@ mod custody;
 mod custody_tests;
 mod enqueue;
 mod hold;
+mod job_edit;
+#[cfg(test)]
+mod job_edit_tests;
 #[cfg(test)]
 mod model;
 mod recall;
@@ -77,6 +80,7 @@ pub(super) fn apply(
         QueueCommand::Recall(jobs) => recall::apply(tx, jobs),
         QueueCommand::Hold { jobs, hold } => hold::apply(tx, jobs, hold),
         QueueCommand::Expire { jobs, held_before } => hold::expire(tx, jobs, *held_before),
+        QueueCommand::Edit { jobs, edit } => job_edit::apply(tx, jobs, edit),
     }
 }
 
@@ -104,6 +108,7 @@ pub(super) fn expiring_entries_max(command: &QueueCommand) -> u32 {
         QueueCommand::Report(reports) => reports.len(),
         QueueCommand::ReportJointly { reports, .. } => reports.len() + 1,
         QueueCommand::Change { jobs, .. } | QueueCommand::Expire { jobs, .. } => jobs.len(),
+        QueueCommand::Edit { jobs, .. } => jobs.len(),
         QueueCommand::Claim(_)
         | QueueCommand::Renew { .. }
         | QueueCommand::Release(_)
