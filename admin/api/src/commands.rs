@@ -20,13 +20,13 @@ use crate::{
     JournalRequest, LifecycleReply, LifecycleRequest, MailboxInfo, MailboxShare, MessageReply,
     MessageRequest, MetricHistory, MigrationAccount, MigrationAction, MigrationCheck,
     MigrationInfo, MigrationOutcome, NamespaceReply, NamespaceRequest, Overview, PasswordInfo,
-    PasswordScope, Permission, QueueAction, QueueCursor, QueueFilter, QueueOverview, QueuePage,
-    QueuedJobName, QueuedMessageInfo, QueuedMessageName, QueuedPreview, QueuedSubject, QuotaReply,
-    QuotaRequest, ReportReply, ReportRequest, RestoreReply, RestoreStep, RuleReply, RuleRequest,
-    ScriptOwner, Secret, SendingReply, SendingRequest, ServerHealth, ServerStatus, SessionDetail,
-    SessionPage, SessionProtocol, SessionsEnded, ShardLoad, ShardVerification, ShareGrantee,
-    SieveScriptInfo, SsoBindingInfo, Target, TraceReply, TraceRequest, UnreachedNode,
-    UnreachedShard, VacationInfo,
+    PasswordScope, Permission, QueueAction, QueueAddressFilter, QueueCursor, QueueFilter,
+    QueueOverview, QueuePage, QueuedJobName, QueuedMessageInfo, QueuedMessageName, QueuedPreview,
+    QueuedSubject, QuotaReply, QuotaRequest, ReportReply, ReportRequest, RestoreReply, RestoreStep,
+    RuleReply, RuleRequest, ScriptOwner, Secret, SendingReply, SendingRequest, ServerHealth,
+    ServerStatus, SessionDetail, SessionPage, SessionProtocol, SessionsEnded, ShardLoad,
+    ShardVerification, ShareGrantee, SieveScriptInfo, SsoBindingInfo, Target, TraceReply,
+    TraceRequest, UnreachedNode, UnreachedShard, VacationInfo,
     audit::{describe_quota, describe_rate, some},
     operation::operations,
 };
@@ -1444,6 +1444,13 @@ operations! {
         QueueChange {
             jobs: Vec<QueuedJobName>,
             change: QueueAction,
+            /// Changes only the recipients with this address or domain. Those that share a job with
+            /// others move to a new queued message.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            recipient: Option<QueueAddressFilter>,
+            /// New recipient, for `redirect`.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            to: Option<Address>,
         } => {
             operation: write "queue-change" in Queue;
             call: queue_change -> QueueChanges;
@@ -1452,10 +1459,14 @@ operations! {
             permission: Support;
             targets: [];
             audit: true;
-            subject: Some(format!("{change:?}: {}", some(jobs)));
+            subject: Some(match to {
+                Some(to) => format!("{change:?}: {} to {to}", some(jobs)),
+                None => format!("{change:?}: {}", some(jobs)),
+            });
             argument_permission: Some(match change {
                 QueueAction::Retry => (Permission::Support, "retrying queued mail"),
                 QueueAction::Release => (Permission::Manage, "releasing held mail"),
+                QueueAction::Redirect => (Permission::Site, "redirecting queued mail"),
                 QueueAction::Hold | QueueAction::Delete | QueueAction::Bounce => {
                     (Permission::Manage, "holding or deleting queued mail")
                 }
@@ -1967,8 +1978,8 @@ pub enum AdminReply {
         /// Number of removed jobs whose senders get a bounce.
         #[serde(default)]
         reported_jobs: u64,
-        /// Number of jobs that could not be bounced because they are in flight; they are put on
-        /// hold instead.
+        /// Number of jobs that could not be bounced, split or redirected because they are in
+        /// flight. Bouncing a whole job puts it on hold instead.
         #[serde(default)]
         under_way_jobs: u64,
         /// Number of jobs that were not released, because the hold is not the caller's.

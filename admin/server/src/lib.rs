@@ -88,8 +88,8 @@ pub use migration::MigrationHost;
 pub use node_addresses::{NODE_ADDRESSES_TICK, NodeAddresses};
 pub use node_name::find_node;
 pub use queue::{
-    ShardQueueSummaries, quarantine_problem, queue_status, undeliverable_backlog,
-    undeliverable_totals,
+    HOLD_REVIEW_TICK, ShardQueueSummaries, expiring_hold_problems, quarantine_problem,
+    queue_status, undeliverable_backlog, undeliverable_totals,
 };
 pub use quota::{QUOTA_SWEEP_TICK, QuotaSummary, QuotaSweeper, quota_summary};
 pub use records::{PublicSite, mx_hosts};

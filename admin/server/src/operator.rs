@@ -54,9 +54,12 @@ impl RequestHandler {
     /// disable or enable accounts or create tokens, record the caller.
     pub(crate) async fn handle_by(&self, by: Operator<'_>, request: AdminRequest) -> AdminResult {
         match request {
-            AdminRequest::QueueChange { jobs, change } => {
-                Box::pin(self.change_queued(by, &jobs, change)).await
-            }
+            AdminRequest::QueueChange {
+                jobs,
+                change,
+                recipient,
+                to,
+            } => Box::pin(self.change_queued(by, &jobs, change, recipient, to)).await,
             AdminRequest::AccountEnable {
                 ref address,
                 enabled,

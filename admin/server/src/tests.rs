@@ -12,6 +12,7 @@ mod delimiters;
 mod dkim;
 mod dkim_rotation;
 mod escalation;
+mod held_mail;
 mod identity;
 mod leaving;
 mod lifecycle;

@@ -133,6 +133,21 @@ tests:
             exp_annotations:
               summary: "Problem in the backup subsystem; run `mailrook status` for details"
 
+  - name: undeliverable mail that nobody reviews
+    interval: 1m
+    input_series:
+      - series: 'mailrook_queue_undeliverable_jobs{job="mailrook", instance="n1", shard="1"}'
+        values: 2x1500
+    alert_rule_test:
+      - alertname: MailrookUndeliverableMail
+        eval_time: 23h
+      - alertname: MailrookUndeliverableMail
+        eval_time: 25h
+        exp_alerts:
+          - exp_labels: { job: mailrook, severity: warning }
+            exp_annotations:
+              summary: "Mail is held as undeliverable; run `mailrook queue list --reason undeliverable`"
+
   - name: little free space
     interval: 1m
     input_series:

@@ -67,6 +67,15 @@ groups:
         annotations:
           summary: "Problem in the {{ $labels.subsystem }} subsystem; run `mailrook status` for details"
 
+      # MailrookProblem follows a week before any held mail expires.
+      - alert: MailrookUndeliverableMail
+        expr: max by (job) (mailrook_queue_undeliverable_jobs) > 0
+        for: 1d
+        labels:
+          severity: warning
+        annotations:
+          summary: "Mail is held as undeliverable; run `mailrook queue list --reason undeliverable`"
+
       - alert: MailrookDiskLow
         expr: mailrook_disk_free_bytes < 5e9
         for: 10m

@@ -271,7 +271,7 @@ fn refuses_what_makes_no_sense() {
             ErrorKind::MissingRequiredArgument,
         ),
         (
-            "mailrook queue hold 3-1f4a --to example.com",
+            "mailrook queue hold 3-1f4a --sender example.com",
             ErrorKind::ArgumentConflict,
         ),
         (

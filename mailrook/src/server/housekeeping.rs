@@ -5,7 +5,8 @@ use std::{sync::Arc, time::Duration};
 use mailrook_admin_cluster::{UPGRADE_TICK, UpgradeTimer};
 use mailrook_admin_server::{
     AUTO_REBALANCE_TICK, AutoRebalancer, DKIM_ROTATION_TICK, FORWARDING_SWEEP_TICK,
-    NODE_ADDRESSES_TICK, QUOTA_SWEEP_TICK, QuotaSweeper, REPORT_COLLECTION_TICK, RequestHandler,
+    HOLD_REVIEW_TICK, NODE_ADDRESSES_TICK, QUOTA_SWEEP_TICK, QuotaSweeper, REPORT_COLLECTION_TICK,
+    RequestHandler,
 };
 use mailrook_cluster::RaftRole;
 use mailrook_cluster::simulation::run_blocking;
@@ -95,6 +96,15 @@ pub(super) fn start(
         |(running, client)| {
             let bytes_max = running.config.read().outgoing.quarantine_size_max.0;
             Box::pin(measure_quarantine(client, client, bytes_max))
+        },
+    );
+    jobs.spawn_periodic(
+        "hold-review",
+        on_leader(HOLD_REVIEW_TICK),
+        (Arc::clone(running), admin.clone()),
+        |(running, admin)| {
+            let bytes_max = running.config.read().outgoing.undeliverable_size_max.0;
+            Box::pin(admin.review_held_mail(confirmed_now(), bytes_max))
         },
     );
     jobs.spawn_periodic(
@@ -192,9 +202,12 @@ async fn expire_undeliverable(
         tracer: running.tracer.clone(),
         bytes_max: running.config.read().outgoing.undeliverable_size_max.0,
     };
-    // A clock that has jumped ahead must not expire mail.
-    let now = Timestamp::now().0 - millis(Timestamp::unconfirmed_jump());
-    expiry.run(Timestamp(now)).await
+    expiry.run(confirmed_now()).await
+}
+
+/// Returns the time without a recent jump of the clock, which must not expire mail.
+fn confirmed_now() -> Timestamp {
+    Timestamp(Timestamp::now().0 - millis(Timestamp::unconfirmed_jump()))
 }
 
 /// Deletes the mail of accounts whose removal was interrupted: at startup, and again whenever such

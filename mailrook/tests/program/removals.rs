@@ -33,7 +33,7 @@ fn send_to_all(node: &Node, recipients: &[&str], subject: &str) {
 }
 
 #[test]
-fn queue_changes_name_the_other_recipients_of_a_job() {
+fn queue_changes_spare_the_other_recipients_of_a_job() {
     let machines = start_server();
     let node = &machines.nodes[0];
     for line in [
@@ -43,20 +43,24 @@ fn queue_changes_name_the_other_recipients_of_a_job() {
         check(node, line, 0, &[]).unwrap();
     }
     let both = ["alice@example.test", "bob@example.test"];
-    let others = "1 other recipient: bob@example.test.";
-    send_to_all(node, &both, "hello 1");
+    send_to_all(node, &both, "hello");
     let delete = "queue delete --recipient alice@example.test";
-    check(node, delete, 2, &["Delete 1 job", others]).unwrap();
-    check(
-        node,
-        &format!("{delete} --yes"),
-        0,
-        &["1 job deleted", others],
-    )
-    .unwrap();
-    send_to_all(node, &both, "hello 2");
-    let release = "queue release --recipient alice@example.test";
-    check(node, release, 0, &["1 job released", others]).unwrap();
+    check(node, delete, 2, &["Delete 1 job", "only to alice@"]).unwrap();
+    check(node, &format!("{delete} --yes"), 0, &["1 job deleted"]).unwrap();
+    let (_, list, _) = node.run(&["queue", "list", "--state", "held", "--json"]);
+    assert!(list.contains(both[1]) && !list.contains(both[0]), "{list}");
+    let id = list
+        .split('"')
+        .skip_while(|word| *word != "id")
+        .nth(2)
+        .unwrap();
+    let release = format!("queue release {id} --recipient alice@example.test");
+    check(node, &release, 1, &["not queued for alice@"]).unwrap();
+    let redirect = format!("queue redirect {id} alice@example.test");
+    check(node, &redirect, 0, &["1 job redirected"]).unwrap();
+    until("the redirected mail is delivered", || {
+        check(node, "queue summary", 0, &["Nothing is queued"])
+    });
 }
 
 #[test]

@@ -34,7 +34,7 @@ pub struct QueuedHoldInfo {
     pub detail: String,
     /// Start of the hold (RFC 3339).
     pub since: String,
-    /// Time at which undeliverable mail is deleted (RFC 3339). Other holds do not expire.
+    /// Time at which undeliverable or quarantined mail is deleted (RFC 3339). Other holds do not expire.
     pub expires: Option<String>,
 }
 

@@ -40,4 +40,6 @@ pub enum QueueAction {
     Delete,
     /// Deletes the mail and sends a bounce to the sender.
     Bounce,
+    /// Delivers the mail to another address instead, and ends its hold.
+    Redirect,
 }

@@ -59,11 +59,12 @@ pub struct QueueSenders {
     pub counted_jobs: u64,
 }
 
-/// Queued mail that has the same envelope sender and authenticated user.
+/// Queued mail of one user, or else of one envelope sender with its subaddresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SenderBacklog {
-    /// Envelope sender; `None` for the null sender of bounces.
+    /// Envelope sender; `None` for the null sender of bounces. If there are several, one of them
+    /// without its subaddress.
     pub sender: Option<Address>,
     /// User who submitted the mail, if any; the account ID if the account was removed.
     pub user: Option<String>,

@@ -1,10 +1,7 @@
-//! `mailrook queue retry`, `hold`, `release`, `delete`
+//! `mailrook queue retry`, `hold`, `release`, `redirect`, `delete`
 //!
 //! Held jobs are not retried, and a delivery in progress may complete even if its job is held or
 //! deleted. The output reports both cases, based on the job states just before the change.
-//!
-//! A job changes as a whole, so the prompt and the result name the recipients that share a job with
-//! the selected address.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -33,9 +30,6 @@ use crate::{CliError, Context, confirm::confirm, output::counted};
 /// hundred years.
 const REPORT_LIFETIME_DAYS_MIN: i64 = 50 * 365;
 
-/// Maximum number of other recipients that the text names. JSON has all of them.
-const NAMED_RECIPIENTS_MAX: usize = 20;
-
 /// Jobs selected for a change.
 #[derive(Debug, Default)]
 struct SelectedJobs {
@@ -45,8 +39,10 @@ struct SelectedJobs {
     jobs: BTreeMap<QueuedJobName, DeliveryState>,
     /// Journal reports among the jobs that a filter has selected.
     reports: Vec<QueuedJobName>,
-    /// Recipients of the jobs that do not match the filter's recipient.
-    other_recipients: BTreeSet<Address>,
+    /// Recipients to change; `None` for all.
+    recipient: Option<QueueAddressFilter>,
+    /// New recipient, for a redirect.
+    to: Option<Address>,
     /// Unreachable shards, which may have more matching jobs.
     unreached: Vec<UnreachedShard>,
 }
@@ -59,7 +55,7 @@ pub(crate) struct ChangeResult {
     pub(crate) changed_jobs: u64,
     /// Number of deleted jobs that generated a bounce.
     reported_jobs: u64,
-    /// Number of jobs held instead of bounced, because they are being sent.
+    /// Number of jobs not bounced, split or redirected, because they are being sent.
     under_way_jobs: u64,
     /// Number of jobs that were not released, because the hold is not the caller's.
     pub(crate) denied_jobs: u64,
@@ -70,9 +66,6 @@ pub(crate) struct ChangeResult {
     held_jobs: u64,
     /// Number of selected jobs that were being sent.
     pub(crate) sending_jobs: u64,
-    /// Recipients of the selected jobs that do not match `--recipient`.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    other_recipients: BTreeSet<Address>,
     /// Unreachable shards, whose jobs may be unchanged.
     unreached: Vec<UnreachedShard>,
 }
@@ -106,7 +99,22 @@ pub(super) fn run(
              queue hold --account {user} --ongoing`"
         ));
     }
-    changed.require_all_shards()
+    changed.require_complete(change)
+}
+
+/// Redirects the one selected recipient.
+pub(super) fn redirect(
+    which: &SelectionArguments,
+    to: Address,
+    context: &Context,
+) -> Result<(), CliError> {
+    let change = QueueAction::Redirect;
+    let mut chosen =
+        context.ask_all(|client| async move { choose(&client, which, change).await })?;
+    chosen.to = Some(to);
+    let changed = confirm_and_apply(chosen, change, true, context)?;
+    context.output.print(&changed, || told(&changed, change));
+    changed.require_complete(change)
 }
 
 /// Applies the change to the jobs that match any of the filters, and prints no result.
@@ -140,6 +148,18 @@ impl ChangeResult {
                 counted(count, "job stays", "jobs stay")
             ),
         }
+    }
+
+    /// Fails if the command must be repeated. A bounce reports its jobs in flight in the result.
+    fn require_complete(&self, change: QueueAction) -> Result<(), CliError> {
+        self.require_all_shards()?;
+        if self.under_way_jobs == 0 || change == QueueAction::Bounce {
+            return Ok(());
+        }
+        Err(CliError::Refused(format!(
+            "{} being sent, and cannot be split or redirected now: run the command again",
+            counted(self.under_way_jobs, "job is", "jobs are")
+        )))
     }
 
     /// Fails if a shard could not be reached.
@@ -176,7 +196,6 @@ impl SelectedJobs {
         client: &AdminClient,
         filter: QueueFilter,
     ) -> Result<(), CliError> {
-        let wanted = filter.to.clone();
         // The server keeps a quarantined report as long as its message, so it needs no sparing.
         let names_reason = filter.reason.is_some();
         let is_meant =
@@ -189,12 +208,6 @@ impl SelectedJobs {
                 }
                 _ => true,
             });
-            if let Some(wanted) = &wanted {
-                let recipients = page.iter().flat_map(|job| &job.recipients);
-                let others = recipients.filter(|to| !wanted.is(&to.address));
-                self.other_recipients
-                    .extend(others.map(|to| to.address.clone()));
-            }
             let reports = page
                 .iter()
                 .filter(|job| is_journal_report(job) && !is_meant(job));
@@ -223,10 +236,13 @@ fn confirm_and_apply(
     sure: bool,
     context: &Context,
 ) -> Result<ChangeResult, CliError> {
-    let others = other_recipients_text(&chosen.other_recipients);
-    let needs_confirmation = change != QueueAction::Release || !others.is_empty();
-    if !sure && needs_confirmation && !chosen.jobs.is_empty() {
-        confirm(&format!("{}{others}", question(&chosen.jobs, change)))?;
+    if !sure && !chosen.jobs.is_empty() {
+        let only = (chosen.recipient.as_ref()).map(|to| format!(" This applies only to {to}."));
+        confirm(&format!(
+            "{}{}",
+            question(&chosen.jobs, change),
+            only.unwrap_or_default()
+        ))?;
     }
     context.ask_all(|client| async move { carry_out(&client, chosen, change).await })
 }
@@ -236,7 +252,11 @@ async fn choose(
     which: &SelectionArguments,
     change: QueueAction,
 ) -> Result<SelectedJobs, CliError> {
-    let mut chosen = SelectedJobs::default();
+    let wanted = which.filter.to.as_ref();
+    let mut chosen = SelectedJobs {
+        recipient: wanted.cloned(),
+        ..SelectedJobs::default()
+    };
     if which.ids.is_empty() {
         let filter = which.filter.asked();
         if change == QueueAction::Release {
@@ -261,6 +281,9 @@ async fn choose(
                 .jobs
                 .iter()
                 .filter(|job| meant(&job.id))
+                .filter(|job| {
+                    wanted.is_none_or(|of| job.recipients.iter().any(|to| of.is(&to.address)))
+                })
                 .map(|job| (job.id, job.state)),
         );
         if chosen.jobs.len() == before && !message.jobs.iter().any(|job| meant(&job.id)) {
@@ -272,35 +295,27 @@ async fn choose(
             return Err(CliError::Refused(text));
         }
     }
+    if let Some(wanted) = wanted
+        && !which.ids.is_empty()
+        && chosen.jobs.is_empty()
+    {
+        return Err(CliError::Refused(format!(
+            "that mail is not queued for {wanted}: `mailrook queue show ID` lists its recipients"
+        )));
+    }
     Ok(chosen)
 }
 
 fn question(chosen: &BTreeMap<QueuedJobName, DeliveryState>, change: QueueAction) -> String {
     let messages: BTreeSet<_> = chosen.keys().map(|job| job.message()).collect();
-    let (verb, whom) = match change {
-        QueueAction::Release => ("Release", "for delivery"),
-        QueueAction::Bounce => ("Delete", "and bounce them to their senders"),
-        _ => ("Delete", "without notifying their senders"),
+    let whom = match change {
+        QueueAction::Bounce => "and bounce them to their senders",
+        _ => "without notifying their senders",
     };
     format!(
-        "{verb} {} of {} {whom}?",
+        "Delete {} of {} {whom}?",
         jobs(chosen.len() as u64),
         counted(messages.len() as u64, "message", "messages")
-    )
-}
-
-/// Returns a sentence that names the recipients who were not asked for, if there are any.
-fn other_recipients_text(others: &BTreeSet<Address>) -> String {
-    if others.is_empty() {
-        return String::new();
-    }
-    let named = others.iter().take(NAMED_RECIPIENTS_MAX);
-    let mut names = Vec::from_iter(named.map(ToString::to_string));
-    names.extend((others.len() > NAMED_RECIPIENTS_MAX).then(|| "…".to_owned()));
-    format!(
-        " A job cannot be split, so the selection includes the mail for {}: {}.",
-        counted(others.len() as u64, "other recipient", "other recipients"),
-        names.join(", ")
     )
 }
 
@@ -328,7 +343,6 @@ async fn carry_out(
         held_jobs,
         sending_jobs,
         other_holds: chosen.other_holds,
-        other_recipients: chosen.other_recipients,
         unreached: chosen.unreached,
     };
     let shows = ids.len() > CHANGED_MAX && io::stderr().is_terminal();
@@ -342,7 +356,12 @@ async fn carry_out(
                 jobs(changed.chosen)
             );
         }
-        let request = AdminRequest::queue_change(some.to_vec(), change);
+        let request = AdminRequest::queue_change(
+            some.to_vec(),
+            change,
+            chosen.recipient.clone(),
+            chosen.to.clone(),
+        );
         let QueueChanges {
             changed_jobs,
             reported_jobs,
@@ -374,6 +393,7 @@ fn told(changed: &ChangeResult, change: QueueAction) -> String {
         QueueAction::Retry => ("job will be retried now", "jobs will be retried now"),
         QueueAction::Hold => ("job held", "jobs held"),
         QueueAction::Release => ("job released", "jobs released"),
+        QueueAction::Redirect => ("job redirected", "jobs redirected"),
         QueueAction::Delete | QueueAction::Bounce => ("job deleted", "jobs deleted"),
     };
     let mut text = counted(changed.changed_jobs, one, many);
@@ -382,9 +402,9 @@ fn told(changed: &ChangeResult, change: QueueAction) -> String {
         text += &format!(", {reports} generated");
     }
     text.push('.');
-    if changed.under_way_jobs > 0 {
+    if changed.under_way_jobs > 0 && change == QueueAction::Bounce {
         text += &format!(
-            " {} sent right now, and will be held if delivery fails: run the command again to bounce the rest.",
+            " {} sent right now: if delivery fails, run the command again to bounce the rest.",
             counted(changed.under_way_jobs, "is being", "are being")
         );
     }
@@ -423,7 +443,6 @@ fn told(changed: &ChangeResult, change: QueueAction) -> String {
             counted(left, "was", "were")
         );
     }
-    text += &other_recipients_text(&changed.other_recipients);
     text
 }
 
@@ -453,7 +472,6 @@ mod tests {
             held_jobs: 0,
             other_holds: OtherHolds::default(),
             sending_jobs: 0,
-            other_recipients: BTreeSet::new(),
             unreached: Vec::new(),
         };
         let held = ChangeResult {
@@ -471,8 +489,8 @@ mod tests {
         };
         assert_eq!(
             told(&given_up, QueueAction::Bounce),
-            "3 jobs deleted, 2 bounces generated. 1 is being sent right now, and will be held if delivery \
-             fails: run the command again to bounce the rest."
+            "3 jobs deleted, 2 bounces generated. 1 is being sent right now: if delivery \
+             fails, run the command again to bounce the rest."
         );
         for (changed, change, text) in [
             (

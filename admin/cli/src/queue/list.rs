@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, ValueEnum};
 use mailrook_admin_api::{
-    AdminClient, AdminRequest, DeliveryState, Pages, QueueFilter, QueuedHoldInfo, QueuedJobInfo,
-    QueuedMessageName, SUBJECTS_MAX, UnreachedShard, format_duration_ms,
+    AdminClient, AdminRequest, DeliveryState, HoldReason, Pages, QueueFilter, QueuedHoldInfo,
+    QueuedJobInfo, QueuedMessageName, SUBJECTS_MAX, UnreachedShard, format_duration_ms,
 };
 use serde_json::{Value, json};
 
@@ -235,7 +235,13 @@ pub(super) fn hold_text(hold: &QueuedHoldInfo, detail_chars_max: usize) -> Strin
     let text = format!("{} ({owner})", hold.reason);
     match &hold.expires {
         // The detail repeats the last response.
-        Some(expires) => format!("{text}, expires {expires}"),
+        Some(expires) if hold.reason == HoldReason::Undeliverable || hold.detail.is_empty() => {
+            format!("{text}, expires {expires}")
+        }
+        Some(expires) => format!(
+            "{text}: {}, expires {expires}",
+            one_line(&hold.detail, detail_chars_max)
+        ),
         None if hold.detail.is_empty() => text,
         None => format!("{text}: {}", one_line(&hold.detail, detail_chars_max)),
     }
@@ -253,7 +259,7 @@ pub(super) fn next_try(job: &QueuedJobInfo) -> String {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use mailrook_admin_api::{HoldReason, QueuedJobName, QueuedRecipientInfo};
+    use mailrook_admin_api::{QueuedJobName, QueuedRecipientInfo};
     use mailrook_types::{Address, Domain};
 
     use super::*;

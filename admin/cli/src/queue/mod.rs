@@ -18,7 +18,7 @@ use mailrook_admin_api::{
 use mailrook_config::TimeSpan;
 use mailrook_types::Address;
 
-use super::{CliError, Context, confirm::can_ask, names::parse_address, output::counted};
+use super::{CliError, Context, names::parse_address, output::counted};
 
 pub(super) use summary::one_line_overview;
 
@@ -50,7 +50,7 @@ pub enum Command {
          stays on hold."
     )]
     Flush,
-    /// Put mail on hold until it is released; held mail does not expire
+    /// Put mail on hold until it is released, and keep it from expiring
     #[command(
         after_help = "Examples:\n  mailrook queue hold 3-1f4a.1\n  mailrook queue hold --account \
          alice@example.org --ongoing --reason 'reported as phishing'\n\nWithout --ongoing, only \
@@ -92,6 +92,22 @@ pub enum Command {
         /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
+    },
+    /// Deliver queued or held mail to another address instead
+    #[command(
+        after_help = "Examples:\n  mailrook queue redirect 3-1f4a bob@example.org\n  mailrook queue redirect \
+         3-1f4a bob@example.org --recipient rob@example.net\n\nThis ends any hold on that copy, even a quarantine."
+    )]
+    Redirect {
+        /// Message ID such as 3-1f4a, job ID such as 3-1f4a.0, or log ID
+        #[arg(value_parser = QueueOrLogName::parse, value_name = "ID")]
+        id: QueueOrLogName,
+        /// New recipient: an account, an alias or a remote address
+        #[arg(value_parser = parse_address, value_name = "ADDRESS")]
+        address: Address,
+        /// Recipient to replace, if the mail has several
+        #[arg(long, value_parser = parse_address, value_name = "ADDRESS")]
+        recipient: Option<Address>,
     },
     /// Delete mail from the queue; the sender is not notified unless --bounce is given
     #[command(
@@ -178,8 +194,8 @@ impl FilterArguments {
 /// Selection of queued mail.
 #[derive(Debug, Args)]
 pub struct SelectionArguments {
-    /// Message IDs such as 3-1f4a, job IDs such as 3-1f4a.0, or log IDs
-    #[arg(value_parser = QueueOrLogName::parse, value_name = "ID", required_unless_present_any = FILTERS, conflicts_with_all = FILTERS)]
+    /// Message IDs such as 3-1f4a, job IDs such as 3-1f4a.0, or log IDs; --recipient narrows them
+    #[arg(value_parser = QueueOrLogName::parse, value_name = "ID", required_unless_present_any = FILTERS, conflicts_with_all = ["from", "user", "state", "reason", "older_than", "all"])]
     ids: Vec<QueueOrLogName>,
     #[command(flatten)]
     filter: FilterArguments,
@@ -263,9 +279,25 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             Some(user) if ongoing => holds::release(user.clone(), delete, yes, context),
             user => {
                 holds::check_queue_release(user.as_ref(), context)?;
-                change::run(&which, QueueAction::Release, !can_ask(yes), context)
+                change::run(&which, QueueAction::Release, true, context)
             }
         },
+        Command::Redirect {
+            id,
+            address,
+            recipient,
+        } => {
+            let filter = FilterArguments {
+                to: recipient.map(QueueAddressFilter::Address),
+                ..FilterArguments::default()
+            };
+            let which = SelectionArguments {
+                ids: vec![id],
+                filter,
+                all: false,
+            };
+            change::redirect(&which, address, context)
+        }
         Command::Delete { which, bounce, yes } => {
             let change = match bounce {
                 true => QueueAction::Bounce,

@@ -12,7 +12,7 @@ use std::{
 use mailrook_admin_api::{
     AdminReply, AdminRequest, DeliveryState, DestinationBacklog, HoldReason, QueueCursor,
     QueueFilter, QueueOverview, QueuePage, QueueSenders, QueuedJobInfo, QueuedJobName,
-    QueuedMessageName, SenderBacklog, Target, UnreachedShard,
+    QueuedMessageName, Target, UnreachedShard,
 };
 use mailrook_store_api::shard::{
     QueuedMessageOrigin,
@@ -23,7 +23,7 @@ use mailrook_types::{Address, Domain};
 use super::{DomainScope, ScopedHandler, checks::not_in_scope};
 use crate::{
     listing::page_size,
-    queue::{LOOKUPS_AT_ONCE, NamedJob, SENDERS_MAX, check_subject_count, hold_domain},
+    queue::{LOOKUPS_AT_ONCE, NamedJob, check_subject_count, hold_domain, senders_of},
     request_handler::{AdminError, AdminResult},
 };
 
@@ -73,7 +73,17 @@ impl ScopedHandler<'_> {
             is_quick: false,
         };
         let scan = self.scan_queue(QueueFilter::default(), None, limits);
-        Ok(AdminReply::QueueOverview(summarize(scan.await?)))
+        let page = scan.await?;
+        let names = BTreeSet::from_iter(page.queued.iter().map(|job| job.id));
+        let messages = names.iter().map(|job| job.message()).collect();
+        let mut own = self.handler.jobs_of(messages).await?;
+        own.retain(|job| names.contains(&job.name));
+        let own = own.into_iter().map(|job| job.info).collect();
+        let mut senders = senders_of(&*self.handler.directory, own).await;
+        for row in &mut senders.top {
+            row.user.take_if(|user| !self.scope.contains_address(user));
+        }
+        Ok(AdminReply::QueueOverview(summarize(page, senders)))
     }
 
     pub(super) async fn show_queued(&self, id: QueuedMessageName) -> AdminResult {
@@ -262,7 +272,7 @@ impl DomainScope {
     }
 }
 
-fn summarize(page: QueuePage) -> QueueOverview {
+fn summarize(page: QueuePage, senders: QueueSenders) -> QueueOverview {
     let (mut jobs, mut unreached) = (page.queued, page.unreached);
     unreached.extend(page.next.map(|next| UnreachedShard {
         shard: Some(next.shard.0),
@@ -281,7 +291,7 @@ fn summarize(page: QueuePage) -> QueueOverview {
         oldest: jobs.first().map(|job| job.received.clone()),
         oldest_age_ms: jobs.first().map(|job| job.age_ms),
         destinations: by_destination(&jobs),
-        senders: Some(by_sender(&jobs)),
+        senders: Some(senders),
         unreached,
         late_after_ms: None,
         journal: Vec::new(),
@@ -311,31 +321,4 @@ fn by_destination(oldest_first: &[QueuedJobInfo]) -> Vec<DestinationBacklog> {
     rows.sort_by_key(|row| Reverse(row.jobs));
     rows.truncate(SUMMARY_DESTINATIONS_MAX);
     rows
-}
-
-fn by_sender(oldest_first: &[QueuedJobInfo]) -> QueueSenders {
-    let mut rows = BTreeMap::new();
-    for job in oldest_first {
-        let sender = job.sender.as_ref().map(Address::to_lowercase);
-        let row = rows.entry(sender.clone()).or_insert(SenderBacklog {
-            sender,
-            user: None,
-            jobs: 0,
-            recipients: 0,
-            held: 0,
-            oldest_age_ms: job.age_ms,
-        });
-        row.jobs += 1;
-        row.recipients += job.recipients.len() as u64;
-        row.held += u64::from(job.state == DeliveryState::Held);
-    }
-    let distinct = rows.len() as u64;
-    let mut top = Vec::from_iter(rows.into_values());
-    top.sort_by_key(|row| Reverse(row.recipients));
-    top.truncate(SENDERS_MAX);
-    QueueSenders {
-        top,
-        distinct,
-        counted_jobs: oldest_first.len() as u64,
-    }
 }

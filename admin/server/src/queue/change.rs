@@ -6,22 +6,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mailrook_admin_api::{AdminReply, CHANGED_MAX, QueueAction, QueuedJobName, UnreachedShard};
+use mailrook_admin_api::{
+    AdminReply, CHANGED_MAX, QueueAction, QueueAddressFilter, QueuedJobName, UnreachedShard,
+};
 use mailrook_sender::{GiveUpResult, give_up_jobs};
 use mailrook_smtp_server::is_journal_report;
 use mailrook_store_api::{
     StoreError,
     shard::{
-        DeliveryJobAction, DeliveryJobState, HoldOwner, HoldReason, JobHold,
-        limits::JOBS_CHANGED_MAX,
+        DeliveryJobAction, DeliveryJobState, HoldOwner, HoldReason, JobEdit, JobEditOutcome,
+        JobHold, limits::JOBS_CHANGED_MAX,
     },
 };
 use mailrook_trace::{EventClass, TraceEvent, TraceStep};
-use mailrook_types::{Domain, ShardId};
+use mailrook_types::{Address, Domain, Feature, FeatureDisabled, ShardId};
 
 use super::{
-    NamedJob, accounts::hold_domain, audit_details::audit_details,
-    quarantined_reports::QuarantineId,
+    NamedJob, accounts::hold_domain, audit_details::audit_details, overview::with_timeout,
+    quarantined_reports::QuarantineId, redirect::RedirectTarget,
 };
 use crate::{
     operator::Operator,
@@ -48,6 +50,12 @@ struct Change<'a> {
     by: Operator<'a>,
     /// Domain of the account that submitted all the jobs, if the caller selected them that way.
     submitted_in: Option<&'a Domain>,
+    /// Recipients that the caller means; `None` for all.
+    recipient: Option<&'a QueueAddressFilter>,
+    /// New recipients, for a redirect.
+    targets: &'a [RedirectTarget],
+    /// True if the cluster has [`Feature::JobEdits`].
+    can_edit: bool,
 }
 
 impl RequestHandler {
@@ -58,6 +66,8 @@ impl RequestHandler {
         by: Operator<'_>,
         jobs: &[QueuedJobName],
         action: QueueAction,
+        recipient: Option<QueueAddressFilter>,
+        to: Option<Address>,
     ) -> AdminResult {
         if jobs.len() > CHANGED_MAX {
             return Err(AdminError::Invalid(format!(
@@ -65,11 +75,26 @@ impl RequestHandler {
                 jobs.len()
             )));
         }
+        let targets = match (action, &to) {
+            (QueueAction::Redirect, Some(to)) => self.redirect_targets(to).await?,
+            (QueueAction::Redirect, None) | (_, Some(_)) => {
+                let text =
+                    "the change \"redirect\" requires the field \"to\", and no other takes it";
+                return Err(AdminError::Invalid(text.to_owned()));
+            }
+            _ => Vec::new(),
+        };
         let change = Change {
             action,
             by,
             submitted_in: None,
+            recipient: recipient.as_ref(),
+            targets: &targets,
+            can_edit: self.can_edit_jobs().await,
         };
+        if to.is_some() || (recipient.is_some() && !change.can_edit) {
+            self.check_selection(change, jobs).await?;
+        }
         let tally = self.change_all(change, jobs).await;
         let is_all_denied =
             tally.denied > 0 && tally.changed.is_empty() && tally.unreached.is_empty();
@@ -101,8 +126,53 @@ impl RequestHandler {
             action: QueueAction::Hold,
             by,
             submitted_in: Some(domain),
+            recipient: None,
+            targets: &[],
+            can_edit: self.can_edit_jobs().await,
         };
         self.change_all(change, jobs).await
+    }
+
+    /// True if the cluster is known to have [`Feature::JobEdits`]. The queue must be manageable
+    /// without the directory.
+    pub(super) async fn can_edit_jobs(&self) -> bool {
+        with_timeout(self.mailstore.has_feature(Feature::JobEdits)).await == Ok(true)
+    }
+
+    /// Refuses a request that would reach recipients whom the caller does not mean.
+    async fn check_selection(
+        &self,
+        change: Change<'_>,
+        names: &[QueuedJobName],
+    ) -> Result<(), AdminError> {
+        let messages = names.iter().map(|job| job.message()).collect();
+        let (scope, mut addresses) = (change.by.scope, BTreeSet::new());
+        for mut job in self.jobs_of(messages).await? {
+            let is_selected = names.contains(&job.name) && job.narrow(change.recipient);
+            if !is_selected || (!scope.is_site() && scope.owner_of(&job).is_none()) {
+                continue;
+            }
+            if job.is_partial && !change.can_edit {
+                return Err(AdminError::Refused(format!(
+                    "{} has other recipients too, and {}; to change them all, select the job by its ID",
+                    job.name,
+                    FeatureDisabled(Feature::JobEdits)
+                )));
+            }
+            addresses.extend(
+                job.info
+                    .recipients
+                    .iter()
+                    .map(|to| to.address.to_lowercase()),
+            );
+        }
+        if change.action == QueueAction::Redirect && addresses.len() > 1 {
+            return Err(AdminError::Refused(format!(
+                "the mail has {} recipients: name the one to replace, with --recipient ADDRESS",
+                addresses.len()
+            )));
+        }
+        Ok(())
     }
 
     async fn change_all(&self, change: Change<'_>, jobs: &[QueuedJobName]) -> ChangeTally {
@@ -133,16 +203,26 @@ impl RequestHandler {
     ) -> Result<(), StoreError> {
         let messages = names.iter().map(|job| job.message()).collect();
         let mut jobs = self.jobs_of(messages).await?;
-        jobs.retain(|job| names.contains(&job.name));
+        jobs.retain_mut(|job| names.contains(&job.name) && job.narrow(change.recipient));
+        let is_independent =
+            |job: &NamedJob| !is_journal_report(&job.info) || QuarantineId::of(job).is_none();
+        if change.action == QueueAction::Redirect {
+            jobs.retain(is_independent);
+        }
         let keeps_holds = matches!(change.action, QueueAction::Hold | QueueAction::Retry);
         if keeps_holds || !change.by.scope.is_site() {
             return self.change_admitted(change, shard, jobs, tally).await;
         }
         let ids = BTreeSet::from_iter(jobs.iter().filter_map(QuarantineId::of));
-        jobs.retain(|job| !is_journal_report(&job.info) || QuarantineId::of(job).is_none());
-        if change.action == QueueAction::Release {
+        jobs.retain(is_independent);
+        if matches!(change.action, QueueAction::Release | QueueAction::Redirect) {
+            let release = Change {
+                action: QueueAction::Release,
+                targets: &[],
+                ..change
+            };
             for (shard, reports) in self.quarantined_reports(&ids, false).await? {
-                self.change_admitted(change, shard, reports, tally).await?;
+                self.change_admitted(release, shard, reports, tally).await?;
             }
             return self.change_admitted(change, shard, jobs, tally).await;
         }
@@ -181,11 +261,10 @@ impl RequestHandler {
             if let Some(rule) = rule {
                 (hold.reason, hold.detail) = (HoldReason::Rule, rule);
             }
-            let counts = self.apply(change.action, shard, &jobs, &hold).await?;
+            let counts = self.apply_change(change, shard, &mut jobs, &hold).await?;
             tally.counts.removed += counts.removed;
             tally.counts.reported += counts.reported;
             tally.counts.under_way += counts.under_way;
-            jobs.retain(|job| counts.removed > 0 && change.affects(job, &hold));
             let tracer = self.host.tracer();
             for event in jobs.iter().filter_map(|job| change.trace_event(job)) {
                 tracer.record(EventClass::Mail, event);
@@ -195,7 +274,54 @@ impl RequestHandler {
         Ok(())
     }
 
-    /// Applies the action to jobs of one shard and returns the number changed. Only `Bounce` also
+    /// Applies the change to jobs of one shard, and leaves those in `jobs` that it changed.
+    async fn apply_change(
+        &self,
+        change: Change<'_>,
+        shard: ShardId,
+        jobs: &mut Vec<NamedJob>,
+        hold: &JobHold,
+    ) -> Result<GiveUpResult, StoreError> {
+        let splits = jobs.iter().any(|job| job.is_partial);
+        let edit = match change.action {
+            QueueAction::Hold if splits || change.can_edit => JobEdit::Hold(hold.clone()),
+            QueueAction::Release if splits || change.can_edit => JobEdit::Release,
+            QueueAction::Retry if splits => JobEdit::Retry,
+            QueueAction::Delete if splits => JobEdit::Delete,
+            QueueAction::Bounce if splits => JobEdit::Isolate(hold.clone()),
+            QueueAction::Redirect => {
+                let mut outcomes = Vec::new();
+                for job in jobs.iter() {
+                    outcomes.extend(self.redirect_job(job, change.targets).await?);
+                }
+                return Ok(retain_edited(jobs, outcomes));
+            }
+            _ => return self.apply_to_whole_jobs(change, shard, jobs, hold).await,
+        };
+        let selections = jobs.iter().map(NamedJob::selection).collect();
+        let outcomes = self.queue.edit_jobs(shard, selections, edit).await?;
+        let edited = retain_edited(jobs, outcomes);
+        if change.action != QueueAction::Bounce {
+            return Ok(edited);
+        }
+        let mut bounced = self.apply_to_whole_jobs(change, shard, jobs, hold).await?;
+        bounced.under_way += edited.under_way;
+        Ok(bounced)
+    }
+
+    async fn apply_to_whole_jobs(
+        &self,
+        change: Change<'_>,
+        shard: ShardId,
+        jobs: &mut Vec<NamedJob>,
+        hold: &JobHold,
+    ) -> Result<GiveUpResult, StoreError> {
+        let counts = self.apply(change.action, shard, jobs, hold).await?;
+        jobs.retain(|job| counts.removed > 0 && change.affects(job, hold));
+        Ok(counts)
+    }
+
+    /// Applies the action to whole jobs and returns the number changed. Only `Bounce` also
     /// counts bounced and in-flight jobs.
     async fn apply(
         &self,
@@ -211,6 +337,7 @@ impl RequestHandler {
             QueueAction::Release => queue.change_jobs(shard, ids, DeliveryJobAction::Unhold),
             QueueAction::Retry => queue.change_jobs(shard, ids, DeliveryJobAction::Retry),
             QueueAction::Delete => queue.change_jobs(shard, ids, DeliveryJobAction::Delete),
+            QueueAction::Redirect => unreachable!("a redirect is always an edit"),
             QueueAction::Bounce => {
                 // A job that is in flight stays held, so its hold needs an owner.
                 let unheld = jobs.iter().filter(|job| !job.is_held());
@@ -226,6 +353,23 @@ impl RequestHandler {
             ..GiveUpResult::default()
         })
     }
+}
+
+/// Keeps the jobs that an edit changed, under their new IDs, and counts them.
+fn retain_edited(jobs: &mut Vec<NamedJob>, outcomes: Vec<JobEditOutcome>) -> GiveUpResult {
+    let mut counts = GiveUpResult::default();
+    for (mut job, outcome) in std::mem::take(jobs).into_iter().zip(outcomes) {
+        match outcome {
+            JobEditOutcome::Changed(id) => {
+                job.name.id = id;
+                jobs.push(job);
+                counts.removed += 1;
+            }
+            JobEditOutcome::InFlight => counts.under_way += 1,
+            JobEditOutcome::Unchanged => {}
+        }
+    }
+    counts
 }
 
 impl Change<'_> {
@@ -250,6 +394,7 @@ impl Change<'_> {
             && reason != Some(HoldReason::Undeliverable);
         match self.action {
             QueueAction::Hold if job.is_held() => None,
+            QueueAction::Redirect => None,
             QueueAction::Delete | QueueAction::Bounce if is_protected => {
                 *denied += 1;
                 None
@@ -280,7 +425,9 @@ impl Change<'_> {
             QueueAction::Release => job.is_held(),
             QueueAction::Retry => job.info.state == DeliveryJobState::Waiting,
             QueueAction::Delete => true,
-            QueueAction::Bounce => !matches!(job.info.state, DeliveryJobState::Claimed(_)),
+            QueueAction::Bounce | QueueAction::Redirect => {
+                !matches!(job.info.state, DeliveryJobState::Claimed(_))
+            }
         }
     }
 
@@ -290,13 +437,20 @@ impl Change<'_> {
             QueueAction::Release => ("released", ""),
             QueueAction::Delete => ("deleted", ", without a bounce"),
             QueueAction::Bounce => ("deleted", ", with a bounce if the sender may get one"),
+            QueueAction::Redirect => ("forwarded", ", who redirected it"),
             QueueAction::Retry => return None,
         };
         let text = self.by.attribution() + how;
         let step = |to| TraceStep::for_address(topic, to, &text);
+        let queued = |to: &RedirectTarget| TraceStep::for_address("queued", &to.address, &text);
         Some(TraceEvent {
             queue_id: Some(job.name.message().to_string()),
-            steps: job.queued_addresses.iter().map(step).collect(),
+            steps: job
+                .queued_addresses
+                .iter()
+                .map(step)
+                .chain(self.targets.iter().map(queued))
+                .collect(),
             ..TraceEvent::new(job.envelope.log_id.clone())
         })
     }

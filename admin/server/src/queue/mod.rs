@@ -8,12 +8,15 @@ mod accounts;
 mod audit_details;
 mod change;
 mod content;
+mod digest;
 mod filter;
+mod hold_review;
 mod named_job;
 mod overview;
 mod quarantine;
 mod quarantined_reports;
 mod queue_info;
+mod redirect;
 mod senders;
 mod undeliverable;
 
@@ -43,11 +46,12 @@ use super::{
 pub(crate) use accounts::hold_domain;
 pub(crate) use audit_details::split_audit_subject;
 pub(crate) use content::check_subject_count;
+pub use hold_review::{HOLD_REVIEW_TICK, expiring_hold_problems};
 pub(crate) use named_job::NamedJob;
 pub use overview::{ShardQueueSummaries, queue_status};
 pub use quarantine::quarantine_problem;
 pub(crate) use quarantined_reports::hook_hold;
-pub(crate) use senders::SENDERS_MAX;
+pub(crate) use senders::senders_of;
 pub use undeliverable::{undeliverable_backlog, undeliverable_totals};
 
 /// Number of envelopes, accounts or domains that are read concurrently.
@@ -77,9 +81,12 @@ impl RequestHandler {
             AdminRequest::QueueRead { id, piece } => self.read_queued(id, piece).await,
             AdminRequest::QueueSubjects { ids } => Box::pin(self.queued_subjects(ids)).await,
             AdminRequest::QueuePreview { id } => Box::pin(self.preview_queued(id)).await,
-            AdminRequest::QueueChange { jobs, change } => {
-                Box::pin(self.change_queued(Operator::SITE, &jobs, change)).await
-            }
+            AdminRequest::QueueChange {
+                jobs,
+                change,
+                recipient,
+                to,
+            } => Box::pin(self.change_queued(Operator::SITE, &jobs, change, recipient, to)).await,
             AdminRequest::QueueSummary { limit } => {
                 let (queue, now) = (&*self.queue, Timestamp::now());
                 let summaries = ShardQueueSummaries::of_all(queue).await;
@@ -162,8 +169,9 @@ impl RequestHandler {
                             jobs.truncate(room as usize);
                             next = jobs.last().map(|job| job.id);
                         }
+                        let grace = self.quarantine_grace(&jobs).await;
                         let meant = jobs.into_iter();
-                        let meant = meant.map(|job| queued_job(shard, job, selection.now));
+                        let meant = meant.map(|job| queued_job(shard, job, grace, selection.now));
                         page.queued
                             .extend(self.with_log_ids(shard, meant.collect()).await);
                         after = next;
@@ -234,7 +242,8 @@ impl RequestHandler {
             }
             _ => None,
         };
-        let queued = queued_message(id, shown, user, subject, Timestamp::now());
+        let grace = self.quarantine_grace(&shown.jobs).await;
+        let queued = queued_message(id, shown, user, subject, grace, Timestamp::now());
         Ok(AdminReply::QueuedMessage {
             queued_message: Box::new(queued),
         })

@@ -7,10 +7,10 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use futures::future::try_join_all;
-use mailrook_admin_api::{QueuedJobName, QueuedMessageName};
+use mailrook_admin_api::{QueueAddressFilter, QueuedJobName, QueuedMessageName};
 use mailrook_store_api::{
     StoreError,
-    shard::{DeliveryJobInfo, DeliveryJobState, QueuedEnvelope, QueuedMessageOrigin},
+    shard::{DeliveryJobInfo, DeliveryJobState, JobSelection, QueuedEnvelope, QueuedMessageOrigin},
 };
 use mailrook_types::{Address, Domain, ReversePath};
 
@@ -28,6 +28,8 @@ pub(crate) struct NamedJob {
     pub info: DeliveryJobInfo,
     /// Addresses under which the recipients were queued, and are traced.
     pub queued_addresses: Vec<Address>,
+    /// True if the job has further recipients, which the request does not mean.
+    pub is_partial: bool,
 }
 
 impl RequestHandler {
@@ -60,6 +62,7 @@ impl RequestHandler {
                 envelope,
                 info,
                 queued_addresses,
+                is_partial: false,
             });
         }
         Ok(jobs)
@@ -67,6 +70,28 @@ impl RequestHandler {
 }
 
 impl NamedJob {
+    /// Leaves out the recipients that do not match, and returns true if any remain.
+    pub(super) fn narrow(&mut self, wanted: Option<&QueueAddressFilter>) -> bool {
+        let Some(wanted) = wanted else { return true };
+        if matches!(wanted, QueueAddressFilter::Domain(domain) if *domain == self.info.destination)
+        {
+            return true;
+        }
+        let count = self.info.recipients.len();
+        let all = (self.info.recipients.drain(..)).zip(self.queued_addresses.drain(..));
+        let matching: (Vec<_>, Vec<_>) = all.filter(|(to, _)| wanted.is(&to.address)).unzip();
+        (self.info.recipients, self.queued_addresses) = matching;
+        self.is_partial = self.info.recipients.len() < count;
+        !self.info.recipients.is_empty()
+    }
+
+    pub(super) fn selection(&self) -> JobSelection {
+        JobSelection {
+            job: self.name.id,
+            recipients: self.is_partial.then(|| self.queued_addresses.clone()),
+        }
+    }
+
     pub(crate) fn is_held(&self) -> bool {
         self.info.state == DeliveryJobState::Held || self.info.hold.is_some()
     }

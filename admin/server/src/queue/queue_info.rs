@@ -4,13 +4,14 @@ use mailrook_admin_api::{
     DeliveryState, HoldReason, QueuedHoldInfo, QueuedJobInfo, QueuedJobName, QueuedMessageInfo,
     QueuedMessageName, QueuedRecipientInfo,
 };
-use mailrook_sender::UNDELIVERABLE_RETENTION;
 use mailrook_store_api::shard::{
     DeliveryJobInfo, DeliveryJobState, HoldOwner, HoldReason as StoredHoldReason, JobHold,
     QueuedMessageInfo as StoredMessageInfo, QueuedMessageOrigin, QueuedRecipient,
     TransportRequirements,
 };
 use mailrook_types::{Address, ReversePath, ShardId, Timestamp};
+
+use super::hold_review::hold_expiry;
 
 pub(super) fn millis(span: std::time::Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
@@ -65,23 +66,29 @@ pub(super) fn reason_of(reason: StoredHoldReason) -> HoldReason {
     }
 }
 
-fn hold_info(hold: JobHold) -> QueuedHoldInfo {
+fn hold_info(hold: JobHold, grace_ends: Option<Timestamp>) -> QueuedHoldInfo {
     let reason = reason_of(hold.reason);
-    let expires = hold.since.saturating_add(UNDELIVERABLE_RETENTION);
+    let expires = hold_expiry(&hold, grace_ends);
+    let detail = hold.description().to_owned();
     QueuedHoldInfo {
         reason,
         domain: match hold.owner {
             HoldOwner::Site => None,
             HoldOwner::Domain(domain) => Some(domain),
         },
-        detail: hold.detail,
+        detail,
         since: hold.since.rfc3339(),
-        expires: (reason == HoldReason::Undeliverable).then(|| expires.rfc3339()),
+        expires: expires.map(Timestamp::rfc3339),
     }
 }
 
 /// Converts a job to its API representation.
-pub(super) fn queued_job(shard: ShardId, job: DeliveryJobInfo, now: Timestamp) -> QueuedJobInfo {
+pub(super) fn queued_job(
+    shard: ShardId,
+    job: DeliveryJobInfo,
+    grace_ends: Option<Timestamp>,
+    now: Timestamp,
+) -> QueuedJobInfo {
     let state = state_of(job.state);
     let waits = state == DeliveryState::Waiting;
     let left = millis(job.due.saturating_since(now));
@@ -100,7 +107,7 @@ pub(super) fn queued_job(shard: ShardId, job: DeliveryJobInfo, now: Timestamp) -
         age_ms: millis(now.saturating_since(job.received)),
         expires: job.expires.rfc3339(),
         state,
-        hold: job.hold.map(hold_info),
+        hold: job.hold.map(|hold| hold_info(hold, grace_ends)),
         next_try: waits.then(|| job.due.rfc3339()),
         next_try_in_ms: Some(left).filter(|left| waits && *left > 0),
         tries: job.attempts,
@@ -113,13 +120,15 @@ pub(super) fn queued_message(
     shown: StoredMessageInfo,
     user: Option<String>,
     subject: Option<String>,
+    grace_ends: Option<Timestamp>,
     now: Timestamp,
 ) -> QueuedMessageInfo {
     let envelope = shown.envelope;
+    let last_expiry = shown.jobs.iter().map(|job| job.expires).max();
     let log_id = envelope.log_id.clone();
     let job = |job| QueuedJobInfo {
         log_id: Some(log_id.clone()),
-        ..queued_job(id.shard, job, now)
+        ..queued_job(id.shard, job, grace_ends, now)
     };
     let jobs = shown.jobs.into_iter().map(job).collect();
     QueuedMessageInfo {
@@ -134,7 +143,7 @@ pub(super) fn queued_message(
         bytes: shown.size.into(),
         received: envelope.received.rfc3339(),
         age_ms: millis(now.saturating_since(envelope.received)),
-        expires: envelope.expires.rfc3339(),
+        expires: last_expiry.unwrap_or(envelope.expires).rfc3339(),
         jobs,
     }
 }

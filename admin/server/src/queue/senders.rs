@@ -10,7 +10,7 @@ use mailrook_store_api::{
     AccountDirectory, MailQueue,
     shard::{DeliveryJobId, DeliveryJobInfo, DeliveryJobState, limits::JOBS_LISTED_MAX},
 };
-use mailrook_types::{AccountId, Address, ShardId, Timestamp};
+use mailrook_types::{AccountId, Address, LocalPart, ShardId, Timestamp};
 use tokio::time::Instant;
 
 use super::{
@@ -25,13 +25,15 @@ const PAGES_MAX: usize = 100;
 const READ_WITHIN: Duration = Duration::from_secs(5);
 
 /// Number of senders in the summary: one screenful.
-pub(crate) const SENDERS_MAX: usize = 20;
+const SENDERS_MAX: usize = 20;
 
-/// Envelope sender and authenticated account.
+/// Envelope sender without its subaddress, or else the authenticated account.
 type Sender = (Option<Address>, Option<AccountId>);
 
 #[derive(Default)]
 struct Tally {
+    /// Envelope sender to show.
+    sender: Option<Address>,
     jobs: u64,
     recipients: u64,
     held: u64,
@@ -76,14 +78,28 @@ pub(super) async fn top_senders(
             cursors.extend(next.map(|after| (shard, Some(after))));
         }
     }
+    rank(directory, tallies).await
+}
+
+/// Counts these jobs by sender, and returns the senders with the most recipients.
+pub(crate) async fn senders_of(
+    directory: &dyn AccountDirectory,
+    jobs: Vec<DeliveryJobInfo>,
+) -> QueueSenders {
+    let mut tallies = BTreeMap::new();
+    add(&mut tallies, jobs, Timestamp::now());
+    rank(directory, tallies).await
+}
+
+async fn rank(directory: &dyn AccountDirectory, tallies: BTreeMap<Sender, Tally>) -> QueueSenders {
     let counted_jobs = tallies.values().map(|tally| tally.jobs).sum();
     let distinct = tallies.len() as u64;
     let mut tallies = Vec::from_iter(tallies);
     tallies.sort_by_key(|(_, tally)| Reverse(tally.recipients));
     tallies.truncate(SENDERS_MAX);
     let mut described = Vec::new();
-    for (sender, tally) in tallies {
-        described.push(backlog(directory, sender, tally));
+    for ((_, account), tally) in tallies {
+        described.push(backlog(directory, account, tally));
     }
     QueueSenders {
         top: join_all(described).await,
@@ -96,7 +112,14 @@ fn add(tallies: &mut BTreeMap<Sender, Tally>, jobs: Vec<DeliveryJobInfo>, now: T
     for job in jobs {
         let address = sender(job.reverse_path).map(|address| address.to_lowercase());
         let account = (job.account).filter(|id| !mailrook_sender::is_program_account(*id));
-        let tally = tallies.entry((address, account)).or_default();
+        let base = address.clone().map(without_subaddress);
+        let key = (base.clone().filter(|_| account.is_none()), account);
+        let tally = tallies.entry(key).or_default();
+        if tally.sender.is_none() {
+            tally.sender = address;
+        } else if address.is_some() && tally.sender != address {
+            tally.sender = base;
+        }
         tally.jobs += 1;
         tally.recipients += job.recipients.len() as u64;
         tally.held += u64::from(job.state == DeliveryJobState::Held);
@@ -104,8 +127,21 @@ fn add(tallies: &mut BTreeMap<Sender, Tally>, jobs: Vec<DeliveryJobInfo>, now: T
     }
 }
 
-async fn backlog(directory: &dyn AccountDirectory, sender: Sender, tally: Tally) -> SenderBacklog {
-    let (sender, account) = sender;
+/// Removes the part of a sender that VERP varies for each recipient.
+fn without_subaddress(address: Address) -> Address {
+    let parts = address.local.as_str().split_once('+');
+    let base = parts.and_then(|(base, _)| LocalPart::parse(base).ok());
+    Address {
+        local: base.unwrap_or(address.local),
+        domain: address.domain,
+    }
+}
+
+async fn backlog(
+    directory: &dyn AccountDirectory,
+    account: Option<AccountId>,
+    tally: Tally,
+) -> SenderBacklog {
     let mut user = None;
     if let Some(id) = account {
         let record = with_timeout(directory.account_by_id(id)).await;
@@ -113,7 +149,7 @@ async fn backlog(directory: &dyn AccountDirectory, sender: Sender, tally: Tally)
         user = Some(record.map_or(id.to_string(), |record| record.address.to_string()));
     }
     SenderBacklog {
-        sender,
+        sender: tally.sender,
         user,
         jobs: tally.jobs,
         recipients: tally.recipients,

@@ -14,8 +14,8 @@ use mailrook_account_sync::service::fetch_status;
 use mailrook_admin_api::ServerStatus;
 use mailrook_admin_cluster::refused_mail;
 use mailrook_admin_server::{
-    ServerHost, quarantine_problem, queue_status, sending_problems, unfinished_renames,
-    unfinished_restores,
+    ServerHost, expiring_hold_problems, quarantine_problem, queue_status, sending_problems,
+    unfinished_renames, unfinished_restores,
 };
 use mailrook_health::{HealthReport, fetch_reports, merge_reports};
 use mailrook_migrate_service::fetch_summary;
@@ -70,13 +70,23 @@ impl RunningServer {
             self.backups.status(freshness == Freshness::Cached),
             async {
                 let client = &store.as_ref()?.looking;
-                let (restores, renames, holds, quarantine) = futures::join!(
+                let (restores, renames, holds, expiring, quarantine) = futures::join!(
                     unfinished_restores(client),
                     unfinished_renames(client),
                     sending_problems(client),
+                    expiring_hold_problems(client),
                     quarantine_problem(client),
                 );
-                Some([restores, renames, holds, Vec::from_iter(quarantine)].concat())
+                Some(
+                    [
+                        restores,
+                        renames,
+                        holds,
+                        expiring,
+                        Vec::from_iter(quarantine),
+                    ]
+                    .concat(),
+                )
             },
             async {
                 // An unreachable store is reported separately.

@@ -76,10 +76,7 @@ impl OutgoingMessageBuilder<'_> {
         let mail = |mut jobs: Vec<NewDeliveryJob>| {
             for job in &mut jobs {
                 job.hold = self.hold.cloned();
-                job.due = match self.hold {
-                    Some(_) => Some(NewDeliveryJob::ON_HOLD),
-                    None => self.release_at,
-                };
+                job.due = self.release_at;
             }
             OutgoingMessage {
                 envelope: envelope.clone(),

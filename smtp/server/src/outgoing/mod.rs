@@ -146,7 +146,10 @@ impl OutgoingQueue {
     /// sending. The same goes for a job that is scheduled, or that a rule holds.
     async fn sending_hold(&self, mail: &OutgoingMessage) -> Option<(AccountId, JobHold)> {
         let is_outbound = mail.envelope.origin == QueuedMessageOrigin::Submission;
-        let is_due = mail.jobs.iter().all(|job| job.due.is_none());
+        let is_due = mail
+            .jobs
+            .iter()
+            .all(|job| job.due.is_none() && job.hold.is_none());
         let account = mail.envelope.account.filter(|_| is_outbound && is_due)?;
         let hold = timeout(POLICY_TIMEOUT, self.holds.job_hold(account)).await;
         Some((account, hold.ok()?.ok()??))

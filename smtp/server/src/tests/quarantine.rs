@@ -5,10 +5,11 @@ use std::{sync::Arc, time::Duration};
 use mailrook_sender::measure_quarantine;
 use mailrook_smtp_proto::SmtpServiceKind::Mx;
 use mailrook_store_api::{
+    MailQueue,
     meta::PolicySubject,
     shard::{HoldOwner, HoldReason},
 };
-use mailrook_types::Timestamp;
+use mailrook_types::{ShardId, Timestamp};
 
 use super::{
     direct_submission::submission,
@@ -100,6 +101,18 @@ async fn full_quarantine_defers_strangers_and_at_twice_the_limit_users() {
     assert_eq!((rig.count(USER).await, rig.jobs().await), (1, 2));
     limit_quarantine(&rig, 1 << 30).await;
     receive(&rig, USER, VIRUS, "250").await;
+}
+
+#[tokio::test]
+async fn quarantined_mail_keeps_its_schedule() {
+    let rig = Rig::open_with_filter(Arc::new(Sorter)).await;
+    let at = Timestamp::now().saturating_add(Duration::from_secs(3600));
+    let mut mail = submission(&rig, &["z@far.test"]).await;
+    mail.message = format!("From: {USER}\r\n\r\nvirus\r\n").into();
+    mail.release_at = Some(at);
+    rig.front.submit(mail).await.unwrap();
+    let (jobs, _) = rig.twin.list_jobs(ShardId(1), None, None, 9).await.unwrap();
+    assert_eq!((jobs[0].hold.is_some(), jobs[0].due), (true, at));
 }
 
 #[tokio::test]

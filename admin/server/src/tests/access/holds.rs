@@ -94,7 +94,7 @@ impl Site {
 }
 
 #[tokio::test(start_paused = true)]
-async fn held_mail_is_filtered_by_reason_and_only_undeliverable_mail_expires() {
+async fn held_mail_is_filtered_by_reason_and_shows_its_expiry() {
     let site = Box::pin(Site::new()).await;
     for (name, reason) in [
         ("rule", HoldReason::Rule),
@@ -106,7 +106,7 @@ async fn held_mail_is_filtered_by_reason_and_only_undeliverable_mail_expires() {
         let expires = placed
             .since
             .saturating_add(Duration::from_secs(30 * 86_400));
-        let expires = (name == "undeliverable").then(|| expires.rfc3339());
+        let expires = matches!(name, "rule" | "undeliverable").then(|| expires.rfc3339());
         let mail = site.receive("user@own.test", Some(placed)).await;
         assert_eq!(
             site.listed(json!({"reason": name})).await,

@@ -1,6 +1,6 @@
 /** Actions on queued jobs: one, a selection, or all that match a filter. */
 import type { QueueAction, QueuedJobInfo, QueueFilter, UnreachedShard } from "../../api-types.ts";
-import { type Action, ActionButton, call, formatCount, option, plan, plural } from "../../kit/index.ts";
+import { type Action, ActionButton, call, type Field, formatCount, option, plan, plural } from "../../kit/index.ts";
 import { queryText } from "../parts/lists.ts";
 import { Outcome, unreachedText } from "../parts/notices.tsx";
 import { hasRole } from "../parts/scope.ts";
@@ -13,9 +13,6 @@ const JOBS_PER_REQUEST = 1000;
 
 /** Only journal reports stay queued for fifty years or more. */
 const REPORT_LIFETIME_MS_MIN = 50 * 365 * 86_400_000;
-
-/** Most recipients that a warning names. */
-const NAMED_RECIPIENTS_MAX = 20;
 
 const CHANGES = {
   retry: {
@@ -32,6 +29,11 @@ const CHANGES = {
     label: "Release",
     done: "Released",
     effect: "Delivers held mail. Mail of an account on hold is held again: release that account instead.",
+  },
+  redirect: {
+    label: "Redirect",
+    done: "Redirected",
+    effect: "Delivers the mail to another address instead, even if it is held.",
   },
   delete: { label: "Delete", done: "Deleted", effect: "Permanently deletes the mail without notifying its sender." },
   bounce: { label: "Bounce", done: "Bounced", effect: "Permanently deletes the mail, and sends its sender a bounce." },
@@ -59,17 +61,19 @@ export async function selectJobs(...filters: QueueFilter[]): Promise<JobSelectio
 }
 
 /** Applies a change in batches, and describes the result. */
-export async function changeJobs(selection: JobSelection, change: QueueAction) {
+export async function changeJobs(selection: JobSelection, change: QueueAction, recipient?: string, to?: string) {
   const { jobs } = selection;
   const unreached = [...selection.unreached];
-  let [changed, notBounced, denied] = [0, 0, 0];
+  let [changed, unchanged, denied] = [0, 0, 0];
   for (let start = 0; start < jobs.length; start += JOBS_PER_REQUEST) {
     const reply = await call("queue-change", {
       jobs: jobs.slice(start, start + JOBS_PER_REQUEST).map(({ id }) => id),
       change,
+      recipient,
+      to,
     });
     changed += reply.changed_jobs;
-    notBounced += reply.under_way_jobs ?? 0;
+    unchanged += reply.under_way_jobs ?? 0;
     denied += reply.denied_jobs ?? 0;
     unreached.push(...(reply.unreached ?? []));
   }
@@ -77,7 +81,7 @@ export async function changeJobs(selection: JobSelection, change: QueueAction) {
   const warnings = [
     unreachedText(unreached),
     inFlight > 0 && `${plural(inFlight, "job")} in flight may still be delivered.`,
-    notBounced > 0 && `Held ${plural(notBounced, "job")} in flight instead. Repeat the action to bounce the rest.`,
+    unchanged > 0 && `Could not ${change} ${plural(unchanged, "job")} in flight. Repeat the action for the rest.`,
     denied > 0 && `Left ${plural(denied, "job")} on hold that only a site administrator can release or delete.`,
   ];
   return {
@@ -87,16 +91,20 @@ export async function changeJobs(selection: JobSelection, change: QueueAction) {
   };
 }
 
-type Target = { job: QueuedJobInfo } | { query: URLSearchParams };
-type Chosen = { jobs: QueuedJobInfo[] } | { query: URLSearchParams };
+type Target = { job: QueuedJobInfo; recipient?: string } | { query: URLSearchParams };
+type Chosen = { jobs: QueuedJobInfo[]; recipient?: string } | { query: URLSearchParams };
 
 /** Buttons for the changes that suit the target and the administrator's role. */
 export function QueueButtons(target: Target) {
   const state = "job" in target ? target.job.state : queryText(target.query, "state");
   const isOffered: [QueueAction, boolean][] = [
     ["retry", state !== "held"],
-    ["hold", state !== "held" && hasRole("site", "domain")],
+    [
+      "hold",
+      state === "held" ? "job" in target && !!target.job.hold?.expires && hasRole("site") : hasRole("site", "domain"),
+    ],
     ["release", (!state || state === "held") && ("job" in target ? mayReview(target.job) : hasRole("site", "domain"))],
+    ["redirect", "job" in target && hasRole("site")],
     ["delete", hasRole("site", "domain")],
   ];
   return (
@@ -109,7 +117,9 @@ export function QueueButtons(target: Target) {
               label={CHANGES[change].label + ("job" in target ? "" : " all")}
               needs="queue-change"
               danger={change === "delete"}
-              action={() => queueAction(change, "job" in target ? { jobs: [target.job] } : target)}
+              action={() =>
+                queueAction(change, "job" in target ? { jobs: [target.job], recipient: target.recipient } : target)
+              }
             />
           ),
       )}
@@ -132,10 +142,12 @@ export function queueAction(verb: QueueAction, target: Chosen, after?: () => voi
     title: `${CHANGES[verb].label} ${targetName(target)}`,
     confirm: CHANGES[verb].label,
     danger: verb === "delete",
-    fields: verb === "delete" ? [{ name: "bounce", label: "Notify the sender with a bounce", type: "checkbox" }] : [],
+    fields: fieldsOf(verb, target),
     plan: (form) => {
       const change = form.flag("bounce") ? "bounce" : verb;
       const filter = "query" in target ? queueFilter(target.query) : undefined;
+      const recipient = filter?.to || form.text("recipient") || undefined;
+      const to = form.text("to") || undefined;
       let selection: JobSelection = { jobs: "jobs" in target ? target.jobs : [], unreached: [] };
       return plan({
         effect: CHANGES[change].effect,
@@ -143,6 +155,8 @@ export function queueAction(verb: QueueAction, target: Chosen, after?: () => voi
           "queue",
           verb,
           "jobs" in target ? target.jobs.map(({ id }) => id) : queueOptions(target.query),
+          to ? [to] : [],
+          option("--recipient", filter ? undefined : recipient),
           option("--bounce", change === "bounce"),
         ],
         dryRun:
@@ -162,7 +176,6 @@ export function queueAction(verb: QueueAction, target: Chosen, after?: () => voi
                 text={`This applies to ${plural(selection.jobs.length, "job")}.`}
                 warnings={[
                   unreachedText(unreached),
-                  otherRecipientsText(selection.jobs, filter.to),
                   otherHoldsText(matching.filter(stays)),
                   spared > 0 &&
                     `Left out ${plural(spared, "journal report")}. To delete reports, filter by their recipient's address.`,
@@ -170,26 +183,30 @@ export function queueAction(verb: QueueAction, target: Chosen, after?: () => voi
               />
             );
           }),
-        run: () => changeJobs(selection, change),
+        run: () => changeJobs(selection, change, recipient, to),
         after,
-        result: ({ text, warnings }) => (
-          <Outcome text={text} warnings={[...warnings, otherRecipientsText(selection.jobs, filter?.to)]} />
-        ),
+        result: ({ text, warnings }) => <Outcome text={text} warnings={warnings} />,
       });
     },
   };
 }
 
-/** Names the recipients that share a job with the filter's address, if any. */
-function otherRecipientsText(jobs: QueuedJobInfo[], to?: string | null): string | undefined {
-  if (!to || !/.@/.test(to)) return undefined;
-  const shared = jobs.flatMap(({ recipients }) => (recipients.length > 1 ? recipients : []));
-  const others = new Set(shared.map(({ address }) => address.toLowerCase()));
-  others.delete(to.toLowerCase());
-  if (others.size === 0) return undefined;
-  const names = [...others].slice(0, NAMED_RECIPIENTS_MAX);
-  if (others.size > names.length) names.push("…");
-  return `A job cannot be split, so the selection includes the mail for ${plural(others.size, "other recipient")}: ${names.join(", ")}.`;
+function fieldsOf(verb: QueueAction, target: Chosen): Field[] {
+  const fields: Field[] = [];
+  if ("jobs" in target && target.jobs.some(({ recipients }) => recipients.length > 1)) {
+    const addresses = [...new Set(target.jobs.flatMap(({ recipients }) => recipients.map(({ address }) => address)))];
+    fields.push({
+      name: "recipient",
+      label: "For recipient",
+      type: "select",
+      // A list that is filtered by an address shows the other recipients too.
+      initial: addresses.find((address) => address.toLowerCase() === target.recipient?.toLowerCase()),
+      options: [["", verb === "redirect" ? "choose one" : "all"], ...addresses],
+    });
+  }
+  if (verb === "redirect") fields.push({ name: "to", label: "New recipient" });
+  if (verb === "delete") fields.push({ name: "bounce", label: "Notify the sender with a bounce", type: "checkbox" });
+  return fields;
 }
 
 export function isJournalReport({ sender, received, expires }: QueuedJobInfo): boolean {

@@ -46,7 +46,7 @@ export function HeldMailPage({ query }: PageProps) {
     <>
       <PageHeader
         title="Held mail"
-        summary="Mail that waits for a decision. Only undeliverable mail expires: after 30 days, or earlier if too much is held."
+        summary="Mail that waits for a decision. Quarantined and undeliverable mail expires after 30 days."
       />
       <FilterBar fields={FILTERS} />
       {/* The key drops the selection when the filter changes, so that no hidden mail stays selected. */}
@@ -66,7 +66,7 @@ function Quarantine({ query }: { query: URLSearchParams }) {
       ...(isWanted ? jobs : []),
     ]);
   const change = (verb: QueueAction, jobs: ListedJob[]) =>
-    openAction(queueAction(verb, { jobs }, () => select(jobs, false)));
+    openAction(queueAction(verb, { jobs, recipient: query.get("to")?.trim() }, () => select(jobs, false)));
   const checkbox = (label: string, jobs: ListedJob[]) => (
     <label>
       <input
@@ -195,6 +195,11 @@ function Preview({ job, onClose, change }: PreviewProps) {
           <button type="button" class="danger" onClick={() => decide("delete")}>
             Delete
           </button>
+          {hasRole("site") && (
+            <button type="button" onClick={() => decide("redirect")}>
+              Redirect
+            </button>
+          )}
           <button type="button" onClick={() => decide("release")}>
             Release
           </button>

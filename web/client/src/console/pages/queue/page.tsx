@@ -108,7 +108,7 @@ export function JobTable({ query }: { query: URLSearchParams }) {
       columns={LIST_COLUMNS}
       deps={[query.toString()]}
       fetchPage={(after?: string) => fetchJobs(query, after)}
-      actions={(job) => <QueueButtons job={job} />}
+      actions={(job) => <QueueButtons job={job} recipient={query.get("to")?.trim()} />}
     />
   );
 }

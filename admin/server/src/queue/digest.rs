@@ -1,0 +1,124 @@
+//! The postmaster's digest of held mail. It quotes no content, because much of that mail is hostile.
+
+use std::sync::Arc;
+
+use mailrook_admin_api::QueuedJobName;
+use mailrook_mime::encode_quoted_printable;
+use mailrook_store_api::{
+    OutgoingMessage, PreparedMessage, StoreError,
+    shard::{DeduplicationKey, DeliveryJobInfo, JobHold, TransportRequirements},
+    site_domain::SiteDomain,
+};
+use mailrook_types::{ShardId, Timestamp};
+
+use super::queue_info::{reason_of, sender};
+use crate::request_handler::RequestHandler;
+
+/// Number of jobs that a section describes. It counts the others.
+const LISTED_MAX: usize = 50;
+
+const ADVICE: &str = "Review it on the console's Held mail page, or with these commands:\r\n\r\n  \
+    mailrook queue list --state held\r\n  mailrook queue release ID\r\n  \
+    mailrook queue redirect ID ADDRESS\r\n  mailrook queue delete ID\r\n  \
+    mailrook queue hold ID    (keeps it from expiring)\r\n";
+
+/// Held mail that the postmaster should know of.
+#[derive(Default)]
+pub(super) struct Digest {
+    pub expiring: DigestSection,
+    pub new: DigestSection,
+}
+
+/// List of jobs in a digest.
+#[derive(Default)]
+pub(super) struct DigestSection {
+    jobs: usize,
+    entries: String,
+}
+
+impl RequestHandler {
+    /// Queues the digest that was `due` at that time. The queue drops another node's duplicate.
+    pub(super) async fn send_digest(
+        &self,
+        digest: &Digest,
+        due: Timestamp,
+        now: Timestamp,
+    ) -> Result<(), StoreError> {
+        let reporter = self.host.reporter();
+        let hostname = &reporter.hostname;
+        let Some(site) = SiteDomain::find(&*self.directory, hostname).await? else {
+            return Ok(());
+        };
+        let (to, id) = (site.postmaster(), format!("digest.{}", due.0));
+        let header = format!(
+            "From: Mail Delivery System <postmaster@{hostname}>\r\nTo: <{to}>\r\n\
+             Subject: Held mail: {} new, {} expiring\r\nDate: {}\r\n\
+             Message-ID: <{id}@{hostname}>\r\nAuto-Submitted: auto-generated\r\n\
+             MIME-Version: 1.0\r\nContent-Type: text/plain; charset=utf-8\r\n\
+             Content-Transfer-Encoding: quoted-printable\r\n\r\n",
+            digest.new.jobs,
+            digest.expiring.jobs,
+            now.rfc5322_date(),
+        );
+        let expiring = digest
+            .expiring
+            .text("This held mail will be deleted within a week");
+        let new = digest.new.text("This mail was newly put on hold");
+        let text = encode_quoted_printable(format!("{expiring}{new}{ADVICE}").as_bytes());
+        let octets = [header.into_bytes(), text].concat();
+        let message = Arc::new(PreparedMessage::new(&octets)?);
+        // Like a DSN, a digest that fails is neither bounced nor held.
+        let needs = TransportRequirements::default();
+        let mut mail = OutgoingMessage::new_dsn(to, message, needs, &id, now, reporter.lifetime);
+        if let Some(signer) = &reporter.signer {
+            mail.envelope.prefix = signer.sign_dsn(hostname, &octets).await?;
+        }
+        let key = DeduplicationKey(blake3::derive_key(
+            "mailrook held mail digest 1",
+            id.as_bytes(),
+        ));
+        mail.envelope.log_id = id;
+        self.queue.enqueue(mail, Some(key), None).await.map(drop)
+    }
+}
+
+impl Digest {
+    pub(super) fn is_empty(&self) -> bool {
+        self.expiring.jobs + self.new.jobs == 0
+    }
+}
+
+impl DigestSection {
+    pub(super) fn add(
+        &mut self,
+        shard: ShardId,
+        job: &DeliveryJobInfo,
+        hold: &JobHold,
+        expires: Option<Timestamp>,
+    ) {
+        self.jobs += 1;
+        if self.jobs > LISTED_MAX {
+            return;
+        }
+        let from = sender(job.reverse_path.clone()).map(|from| from.to_string());
+        let to = Vec::from_iter(job.recipients.iter().map(|to| to.address.to_string()));
+        self.entries += &format!(
+            "{}\r\n  From:    <{}>\r\n  To:      {}\r\n  Reason:  {}: {}\r\n  Expires: {}\r\n\r\n",
+            QueuedJobName { shard, id: job.id },
+            from.unwrap_or_default(),
+            to.join(", "),
+            reason_of(hold.reason),
+            hold.description().replace(char::is_control, " "),
+            expires.map_or("no".to_owned(), Timestamp::rfc3339),
+        );
+    }
+
+    fn text(&self, title: &str) -> String {
+        let (jobs, entries) = (self.jobs, &self.entries);
+        match jobs {
+            0 => String::new(),
+            1..=LISTED_MAX => format!("{title}:\r\n\r\n{entries}"),
+            _ => format!("{title} ({LISTED_MAX} of {jobs} jobs):\r\n\r\n{entries}"),
+        }
+    }
+}

@@ -1,0 +1,306 @@
+//! Periodic review of held mail: the postmaster's digest, the warning in `status`, and the expiry of
+//! the quarantine.
+//!
+//! Quarantined mail is deleted only after notice. Whatever its age, it stays for a full retention
+//! after reviews begin, as at an upgrade, and for a warning period after they resume, as after a
+//! restore.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use mailrook_admin_api::{Finding, Severity, Subsystem};
+use mailrook_sender::{UNDELIVERABLE_JOB_OVERHEAD, UNDELIVERABLE_RETENTION as RETENTION};
+use mailrook_smtp_server::is_journal_report;
+use mailrook_store_api::{
+    AccountDirectory, StoreError,
+    shard::{
+        DeliveryJobInfo, HoldReason, JobEdit, JobEditOutcome, JobHold, JobSelection,
+        limits::JOBS_LISTED_MAX,
+    },
+    shared_state::{Codec, Setting},
+};
+use mailrook_trace::{EventClass, TraceEvent, TraceStep};
+use mailrook_types::{Feature, ShardId, Timestamp, millis};
+use serde::{Deserialize, Serialize};
+
+use super::{digest::Digest, hook_hold, overview::with_timeout, undeliverable_totals};
+use crate::request_handler::RequestHandler;
+
+/// Interval between reviews. A review scans a shard only for a digest, or if it has old mail.
+pub const HOLD_REVIEW_TICK: Duration = Duration::from_secs(60);
+
+/// Time for which `status` and the digest announce an expiry.
+const WARNING_PERIOD: Duration = Duration::from_secs(7 * 86_400);
+
+/// Minimum time between digests, while any mail stays held.
+const DIGEST_INTERVAL: Duration = Duration::from_secs(86_400);
+
+/// Time for which new holds are collected for a digest.
+const DIGEST_DELAY: Duration = Duration::from_secs(3_600);
+
+/// Maximum number of jobs that one review deletes.
+const EXPIRED_MAX: usize = 10_000;
+
+/// Set only while mail is held.
+const STATE: Setting<'static, ReviewState> = Setting::new("hold-review", Codec::VERSIONED);
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct ReviewState {
+    last_digest: Timestamp,
+    next_digest: Timestamp,
+    /// Earliest expiry of quarantined mail; `None` below [`Feature::JobEdits`].
+    grace_ends: Option<Timestamp>,
+    /// First expiry within the warning period.
+    first_expiry: Option<Timestamp>,
+    /// True if undeliverable mail takes over four fifths of its limit.
+    is_nearly_full: bool,
+}
+
+/// Result of reading the held jobs.
+#[derive(Default)]
+struct HoldScan {
+    digest: Digest,
+    first_expiry: Option<Timestamp>,
+    expired: Vec<(ShardId, DeliveryJobInfo)>,
+    /// Start times of the hooks' holds that stay. Their journal reports stay too.
+    staying: BTreeSet<Timestamp>,
+}
+
+/// Returns the warnings about held mail that is about to be deleted.
+pub async fn expiring_hold_problems(directory: &dyn AccountDirectory) -> Vec<Finding> {
+    // An unreachable directory is reported separately.
+    let Ok(Some(state)) = with_timeout(STATE.get(directory)).await else {
+        return Vec::new();
+    };
+    let by_age = state.first_expiry.map(|first| {
+        format!(
+            "Held mail expires soon, and will be deleted from {}.",
+            first.rfc3339()
+        )
+    });
+    let by_size = state.is_nearly_full.then(|| {
+        "Undeliverable mail takes most of `outgoing.undeliverable_size_max`, above which \
+         unauthenticated mail expires early."
+            .to_owned()
+    });
+    let advice = "`mailrook queue list --state held` shows each expiry. Release, redirect or delete \
+        the mail, or keep it with `mailrook queue hold ID`. This warning then ends within a minute.";
+    let warning = |found: String| {
+        Finding::new(Severity::Warning, "queue", &"held mail", found)
+            .with_advice(advice)
+            .in_subsystem(Subsystem::Queue)
+    };
+    by_age.into_iter().chain(by_size).map(warning).collect()
+}
+
+/// Returns the time at which mail under this hold is deleted, if it is.
+pub(super) fn hold_expiry(hold: &JobHold, grace_ends: Option<Timestamp>) -> Option<Timestamp> {
+    let expires = hold.since.saturating_add(RETENTION);
+    match hold.is_expiring_quarantine() {
+        true => grace_ends.map(|earliest| expires.max(earliest)),
+        false => (hold.reason == HoldReason::Undeliverable).then_some(expires),
+    }
+}
+
+impl RequestHandler {
+    /// Runs one review. Reviews may overlap, but one node is enough.
+    ///
+    /// # Errors
+    /// Part of the cluster was unreachable.
+    pub async fn review_held_mail(
+        &self,
+        now: Timestamp,
+        undeliverable_bytes_max: u64,
+    ) -> Result<(), StoreError> {
+        let (queue, directory) = (&*self.queue, &*self.directory);
+        if !queue.has_custody().await? {
+            return Ok(());
+        }
+        let (mut occupied, mut with_old_mail) = (Vec::new(), Vec::new());
+        for shard in queue.shards().await? {
+            let summary = queue.summary(shard).await?;
+            if summary.held > 0 {
+                let age = now.saturating_since(summary.oldest.unwrap_or(now));
+                occupied.push(shard);
+                with_old_mail.extend((age + WARNING_PERIOD >= RETENTION).then_some(shard));
+            }
+        }
+        let stored = STATE.get(directory).await?;
+        if occupied.is_empty() {
+            return match stored {
+                Some(_) => STATE.put(directory, None).await,
+                None => Ok(()),
+            };
+        }
+        let may_expire = self.mailstore.has_feature(Feature::JobEdits).await?;
+        let mut state = ReviewState::resume(stored, may_expire, now);
+        let is_digest_due = now >= state.next_digest;
+        let shards = if is_digest_due {
+            &occupied
+        } else {
+            &with_old_mail
+        };
+        let scan = self.scan_holds(shards, &state, now).await?;
+        let mut used = 0;
+        for (_, totals) in undeliverable_totals(queue, &occupied).await {
+            used += totals.bytes + totals.jobs * UNDELIVERABLE_JOB_OVERHEAD;
+        }
+        state.is_nearly_full = used > undeliverable_bytes_max / 5 * 4;
+        state.first_expiry = scan.first_expiry;
+        let mut sent = Ok(());
+        if is_digest_due && scan.digest.is_empty() {
+            state.next_digest = now.saturating_add(DIGEST_DELAY);
+        } else if is_digest_due {
+            sent = self.send_digest(&scan.digest, state.next_digest, now).await;
+            if sent.is_ok() {
+                (state.last_digest, state.next_digest) = (now, now.saturating_add(DIGEST_INTERVAL));
+            }
+        }
+        if stored != Some(state) {
+            STATE.put(directory, Some(&state)).await?;
+        }
+        self.expire_quarantine(scan, now).await.and(sent)
+    }
+
+    /// Returns the earliest expiry of quarantined mail, if it matters for these jobs.
+    pub(super) async fn quarantine_grace(&self, jobs: &[DeliveryJobInfo]) -> Option<Timestamp> {
+        let matters = (jobs.iter().flat_map(|job| &job.hold)).any(JobHold::is_expiring_quarantine);
+        if !matters || !self.can_edit_jobs().await {
+            return None;
+        }
+        let state = with_timeout(STATE.get(&*self.directory))
+            .await
+            .ok()
+            .flatten();
+        Some(
+            state
+                .and_then(|state| state.grace_ends)
+                .unwrap_or_else(Timestamp::now),
+        )
+    }
+
+    async fn scan_holds(
+        &self,
+        shards: &[ShardId],
+        state: &ReviewState,
+        now: Timestamp,
+    ) -> Result<HoldScan, StoreError> {
+        let mut scan = HoldScan::default();
+        for shard in shards {
+            let mut after = None;
+            loop {
+                let page = self.queue.list_jobs(*shard, after, None, JOBS_LISTED_MAX);
+                let (jobs, next) = page.await?;
+                for job in jobs {
+                    scan.add(*shard, job, state, now);
+                }
+                after = next;
+                if after.is_none() {
+                    break;
+                }
+            }
+        }
+        Ok(scan)
+    }
+
+    async fn expire_quarantine(&self, scan: HoldScan, now: Timestamp) -> Result<(), StoreError> {
+        let HoldScan {
+            mut expired,
+            staying,
+            ..
+        } = scan;
+        expired.retain(|(_, job)| {
+            !(is_journal_report(job)
+                && hook_hold(job).is_some_and(|of| staying.contains(&of.since)))
+        });
+        let by_shard = Vec::from_iter(expired.chunk_by(|one, next| one.0 == next.0));
+        for of_shard in by_shard {
+            for jobs in of_shard.chunks(JOBS_LISTED_MAX as usize) {
+                self.expire_quarantined(jobs, now).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes jobs of one shard, unless they were released or kept since the scan.
+    async fn expire_quarantined(
+        &self,
+        jobs: &[(ShardId, DeliveryJobInfo)],
+        now: Timestamp,
+    ) -> Result<(), StoreError> {
+        let shard = jobs[0].0;
+        let (mut messages, mut selections) = (Vec::new(), Vec::new());
+        for (_, job) in jobs {
+            messages.push(job.id.message);
+            selections.push(JobSelection {
+                job: job.id,
+                recipients: None,
+            });
+        }
+        let log_ids = self.queue.log_ids(shard, messages).await?;
+        let edit = JobEdit::ExpireQuarantine(Timestamp(now.0 - millis(RETENTION)));
+        let outcomes = self.queue.edit_jobs(shard, selections, edit).await?;
+        for (((_, job), id), outcome) in jobs.iter().zip(log_ids).zip(outcomes) {
+            let (Some(id), JobEditOutcome::Changed(_)) = (id, outcome) else {
+                continue;
+            };
+            tracing::info!(id, "quarantined mail expired");
+            let mut event = TraceEvent::new(id);
+            for to in &job.recipients {
+                let why = "in quarantine for 30 days";
+                event
+                    .steps
+                    .push(TraceStep::for_address("hold expired", &to.address, why));
+            }
+            self.host.tracer().record(EventClass::Mail, event);
+        }
+        Ok(())
+    }
+}
+
+impl ReviewState {
+    /// Continues from the stored state, with a grace period if nobody can have been warned.
+    fn resume(stored: Option<ReviewState>, may_expire: bool, now: Timestamp) -> ReviewState {
+        let mut state = stored.unwrap_or(ReviewState {
+            last_digest: Timestamp(0),
+            next_digest: now.saturating_add(DIGEST_DELAY),
+            grace_ends: None,
+            first_expiry: None,
+            is_nearly_full: false,
+        });
+        let was_interrupted = now.saturating_since(state.next_digest) > DIGEST_INTERVAL;
+        state.grace_ends = may_expire.then(|| match state.grace_ends {
+            None => now.saturating_add(RETENTION),
+            Some(ends) if was_interrupted => ends.max(now.saturating_add(WARNING_PERIOD)),
+            Some(ends) => ends,
+        });
+        // The clock may have been set back.
+        state.next_digest = state.next_digest.min(now.saturating_add(DIGEST_INTERVAL));
+        state.last_digest = state.last_digest.min(now);
+        state
+    }
+}
+
+impl HoldScan {
+    fn add(&mut self, shard: ShardId, job: DeliveryJobInfo, state: &ReviewState, now: Timestamp) {
+        let Some(hold) = &job.hold else { return };
+        let expires = hold_expiry(hold, state.grace_ends);
+        let has_expired = hold.is_expiring_quarantine() && expires.is_some_and(|at| at <= now);
+        if has_expired && self.expired.len() < EXPIRED_MAX {
+            self.expired.push((shard, job));
+            return;
+        }
+        if hook_hold(&job).is_some() {
+            if is_journal_report(&job) {
+                return;
+            }
+            self.staying.insert(hold.since);
+        }
+        let soon = expires.filter(|at| at.saturating_since(now) <= WARNING_PERIOD);
+        self.first_expiry = self.first_expiry.into_iter().chain(soon).min();
+        if soon.is_some() {
+            self.digest.expiring.add(shard, &job, hold, expires);
+        } else if hold.since >= state.last_digest {
+            self.digest.new.add(shard, &job, hold, expires);
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! Decisions for single recipients, and the review of held mail.
+
+use mailrook_admin_api::QueuedJobName;
+use mailrook_store_api::{
+    MailQueue,
+    shard::{
+        DeduplicationKey, DeliveryJobInfo, HoldOwner, HoldReason, JobHold, QueuedMessageOrigin,
+    },
+};
+use mailrook_types::{Feature, ReversePath, ShardId, Timestamp};
+
+use super::{
+    lifecycle::{done, held_for_bob, server_with_users},
+    *,
+};
+use crate::expiring_hold_problems;
+
+const SHARD: ShardId = ShardId(1);
+const DAY_MS: i64 = 86_400_000;
+
+async fn queued(server: &Server) -> Vec<DeliveryJobInfo> {
+    server
+        .twin
+        .list_jobs(SHARD, None, None, 100)
+        .await
+        .unwrap()
+        .0
+}
+
+/// Lists the queued recipients, each with a `!` if it is held.
+async fn recipients(server: &Server) -> String {
+    let mut all = Vec::new();
+    for job in queued(server).await {
+        let mark = if job.hold.is_some() { "!" } else { "" };
+        all.extend(
+            job.recipients
+                .iter()
+                .map(|to| format!("{}{mark}", to.address)),
+        );
+    }
+    all.join(" ")
+}
+
+/// Holds a stranger's message for Bob and Ann, in one job.
+async fn hold(server: &Server, reason: HoldReason, since: Timestamp) -> QueuedJobName {
+    let mut mail = held_for_bob(server, Duration::from_secs(86_400)).await;
+    mail.envelope.reverse_path = ReversePath::Address(Address::parse("s@far.test").unwrap());
+    mail.envelope.origin = QueuedMessageOrigin::Inbound(DeduplicationKey([1; 32]));
+    let job = &mut mail.jobs[0];
+    let mut ann = job.recipients[0].clone();
+    (ann.address, ann.target) = (Address::parse("ann@a.test").unwrap(), None);
+    job.recipients.push(ann);
+    job.hold = Some(JobHold {
+        reason,
+        owner: HoldOwner::Site,
+        detail: "hook scanner".to_owned(),
+        since,
+    });
+    server.twin.enqueue(mail, None, None).await.unwrap();
+    let id = queued(server).await.last().unwrap().id;
+    QueuedJobName { shard: SHARD, id }
+}
+
+/// Reviews twice, as two nodes might. Returns the numbers of held jobs, digests and warnings.
+async fn review(server: &Server, start: Timestamp, day: i64) -> [usize; 3] {
+    for _ in 0..2 {
+        let now = Timestamp(start.0 + day * DAY_MS);
+        server
+            .handler
+            .review_held_mail(now, u64::MAX)
+            .await
+            .unwrap();
+    }
+    let held = queued(server)
+        .await
+        .iter()
+        .filter(|job| job.hold.is_some())
+        .count();
+    let digests = recipients(server)
+        .await
+        .matches("postmaster@a.test")
+        .count();
+    [
+        held,
+        digests,
+        expiring_hold_problems(&server.twin).await.len(),
+    ]
+}
+
+#[tokio::test]
+async fn change_reaches_only_the_named_recipient_or_is_refused() {
+    for (change, to, left) in [
+        ("release", None, "bob@a.test! ann@a.test"),
+        ("delete", None, "bob@a.test!"),
+        ("bounce", None, "bob@a.test! s@far.test"),
+        ("redirect", Some("new@far.test"), "bob@a.test! new@far.test"),
+    ] {
+        let server = server_with_users().await;
+        let job = hold(&server, HoldReason::Rule, Timestamp::now()).await;
+        let request = json!({"command": "queue-change", "jobs": [job], "change": change,
+                             "recipient": "Ann@a.test", "to": to});
+        server.twin.set_level(Feature::JobEdits.level() - 1);
+        let refusal = server.ask(request.clone()).await.to_string();
+        assert!(refusal.contains("feature level 15"), "{refusal}");
+        assert_eq!(recipients(&server).await, "bob@a.test! ann@a.test!");
+        server.twin.set_level(Feature::JobEdits.level());
+        assert_eq!(done(&server, request).await["changed_jobs"], 1);
+        assert_eq!(recipients(&server).await, left);
+    }
+}
+
+#[tokio::test]
+async fn redirect_checks_both_addresses_and_rewrites_a_remote_sender() {
+    let server = server_with_users().await;
+    let job = hold(&server, HoldReason::Undeliverable, Timestamp::now()).await;
+    for (recipient, to, text) in [
+        (None, "new@far.test", "has 2 recipients"),
+        (Some("ann@a.test"), "typo@a.test", "no account or alias"),
+        (Some("ann@a.test"), "new@far.test", r#""changed_jobs":1"#),
+    ] {
+        let request = json!({"command": "queue-change", "jobs": [job], "change": "redirect",
+                             "recipient": recipient, "to": to});
+        let reply = server.ask(request).await.to_string();
+        assert!(reply.contains(text), "{reply}");
+    }
+    let sender = queued(&server).await.remove(1).reverse_path;
+    assert!(matches!(sender, ReversePath::Address(srs) if srs.domain.as_str() == "a.test"));
+}
+
+#[tokio::test]
+async fn old_quarantine_expires_only_after_notice_and_unless_it_is_kept() {
+    let (server, start) = (server_with_users().await, Timestamp::now());
+    hold(&server, HoldReason::Rule, Timestamp(1)).await;
+    hold(&server, HoldReason::Restore, Timestamp(1)).await;
+    let kept = hold(&server, HoldReason::Rule, Timestamp(1)).await;
+    done(
+        &server,
+        json!({"command": "queue-change", "jobs": [kept], "change": "hold"}),
+    )
+    .await;
+    // From here on, the queued mail is old enough to be scanned in each review.
+    let start = Timestamp(start.0 + 40 * DAY_MS);
+    for day in 0..=31 {
+        let expected = match day {
+            0 => [3, 0, 0],
+            1..=22 => [3, 1, 0],
+            23..=29 => [3, day as usize - 21, 1],
+            _ => [2, 8, 0],
+        };
+        assert_eq!(review(&server, start, day).await, expected, "day {day}");
+    }
+}
+
+#[tokio::test]
+async fn quarantine_outlasts_a_low_feature_level_and_a_long_outage() {
+    let (server, start) = (server_with_users().await, Timestamp::now());
+    hold(&server, HoldReason::Rule, start).await;
+    server.twin.set_level(Feature::JobEdits.level() - 1);
+    review(&server, start, 0).await;
+    assert_eq!(review(&server, start, 50).await, [1, 1, 0]);
+    server.twin.set_level(Feature::JobEdits.level());
+    assert_eq!(review(&server, start, 51).await, [1, 1, 0]);
+    assert_eq!(review(&server, start, 200).await, [1, 2, 1]);
+}
+
+#[tokio::test]
+async fn undeliverable_mail_is_announced_before_it_expires() {
+    let (server, start) = (server_with_users().await, Timestamp::now());
+    let job = hold(&server, HoldReason::Undeliverable, start).await;
+    server
+        .handler
+        .review_held_mail(start, 20_000)
+        .await
+        .unwrap();
+    let problems = expiring_hold_problems(&server.twin).await;
+    assert!(problems[0].found.contains("expires early"));
+    assert_eq!(review(&server, start, 1).await, [1, 1, 0]);
+    assert_eq!(review(&server, start, 24).await, [1, 2, 1]);
+    done(
+        &server,
+        json!({"command": "queue-change", "jobs": [job], "change": "delete"}),
+    )
+    .await;
+    assert_eq!(review(&server, start, 24).await, [0, 2, 0]);
+}
+
+#[tokio::test]
+async fn summary_groups_senders_by_account_and_without_verp() {
+    let server = server_with_users().await;
+    for (sender, account) in [
+        ("news-1@a.test", Some(AccountId(1))),
+        ("news-2@a.test", Some(AccountId(1))),
+        ("shop+x=far.test@a.test", None),
+        ("shop+y=far.test@a.test", None),
+    ] {
+        let mut mail = held_for_bob(&server, Duration::from_secs(60)).await;
+        mail.envelope.reverse_path = ReversePath::Address(Address::parse(sender).unwrap());
+        mail.envelope.account = account;
+        server.twin.enqueue(mail, None, None).await.unwrap();
+    }
+    let summary = done(&server, json!({"command": "queue-summary"})).await;
+    assert_eq!(summary["senders"]["distinct"], 2);
+    assert_eq!(summary["senders"]["top"][1]["sender"], "shop@a.test");
+}
