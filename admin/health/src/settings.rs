@@ -139,7 +139,7 @@ mod tests {
             ("outgoing.retry", r#"["5m","1m"]"#),
             ("filter.forwarders", r#"["a.test","b.test"]"#),
             ("hook", r#"[["milter",["inbound"],"accept"]]"#),
-            ("outgoing.route", r#"[["*",null,"policy"]]"#),
+            ("outgoing.route", r#"[["*",null,null,"policy",null]]"#),
             ("ldap.base_dn", "null"),
         ] {
             let digest = blake3::hash(json.as_bytes()).to_string();

@@ -3,14 +3,16 @@
 use std::{fmt, net::IpAddr, path::PathBuf, time::Duration};
 
 use mailrook_dns::DnsName;
+use mailrook_types::Domain;
 use serde::{Serialize, Serializer};
 
 use super::{
     declaration::{defaults, settings},
     reader::TableReader,
+    route_shaping::{MailRouteSender, MailRouteShaping, MessageRate},
     value::{
-        ByteSize, TimeSpan, boolean, choice, number, parsed_string, path, single_line, size, span,
-        string_list,
+        ByteSize, TimeSpan, boolean, choice, hostname, number, parsed_string, path, single_line,
+        size, span, string_list,
     },
 };
 
@@ -92,14 +94,17 @@ impl Default for OutgoingConfig {
 }
 
 settings! {
-    /// Per-domain routes (a transport map), which override MX lookups.
+    /// [Routes](../guides/outbound/routing.md#routes) by destination or sender.
     pub(super) struct RouteKeys for Array("outgoing.route") {
         /// Domains of the route: `"example.org"`, `"*.example.org"` (all subdomains) or `"*"` (the
         /// default route, for a relay host).
-        domain: Option<MailRouteDomain>, parsed_string(MailRouteDomain::parse), required,
-            agree(Sending), shown("*");
-        /// Name or IP address of the next hop. With neither `host` nor `mx_of`, the normal MX
-        /// lookup applies and the route only sets the TLS level.
+        domain: Option<MailRouteDomain>, parsed_string(MailRouteDomain::parse), agree(Sending),
+            default_is("`\"*\"` with `sender`; otherwise required"), shown("*");
+        /// Restricts the route to the mail of an address, account or domain.
+        sender: Option<MailRouteSender>, parsed_string(MailRouteSender::parse), agree(Sending),
+            default_is("all senders"), example("news@example.org");
+        /// Name or IP address of the next hop. A route that sets `port` or `tls`, but neither `host`
+        /// nor `mx_of`, uses the domain's MX hosts.
         host: Option<MailRouteHost>, parsed_string(host), default_is("the domain's MX hosts"),
             shown("smtp.example.net");
         /// Another domain, whose MX hosts are used as the next hop instead of `host`.
@@ -120,6 +125,22 @@ settings! {
         /// Names that `"verified"` accepts in the certificate instead of the host's name.
         certificate_names: Vec<DnsName>, string_list(domain_name), default_is("the host's name"),
             example(["smtp.example.net"]);
+        /// Source addresses: at most one IPv4 and one IPv6 address. A missing family is inherited.
+        source_addresses: Vec<IpAddr>, string_list(ip_address),
+            default_is("`outgoing.source_addresses`"), example(["192.0.2.2"]);
+        /// HELO name, which should match the PTR record of the source address.
+        helo: Option<Domain>, parsed_string(hostname), default_is("`hostname`"),
+            example("news.example.org");
+        /// Maximum concurrent connections from this node to one provider.
+        connections: Option<u64>, number(1, 100_000),
+            default_is("`outgoing.connections_per_destination` per domain"), example(5);
+        /// Maximum rate from the whole cluster to one provider: messages per period of 1s to 1d,
+        /// evenly spaced.
+        rate: Option<MessageRate>, parsed_string(MessageRate::parse), agree(Sending),
+            default_is("unlimited"), example("100/1m");
+        /// Maximum number of messages per SMTP session.
+        messages_per_session: Option<u64>, number(1, 1_000_000), default_is("unlimited"),
+            example(20);
     }
 }
 
@@ -128,6 +149,9 @@ settings! {
 pub struct MailRouteConfig {
     /// Domains that the route applies to.
     pub domain: MailRouteDomain,
+    /// Sender that the route is restricted to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sender: Option<MailRouteSender>,
     /// Next hop; `None` for the normal MX lookup.
     #[serde(flatten)]
     pub to: Option<MailRouteTargetConfig>,
@@ -141,6 +165,9 @@ pub struct MailRouteConfig {
     /// SMTP AUTH credentials for the next hop.
     #[serde(flatten)]
     pub login: Option<MailRouteCredentials>,
+    /// Source address, HELO name and limits.
+    #[serde(flatten)]
+    pub shaping: MailRouteShaping,
 }
 
 /// Domains that a route applies to.
@@ -212,13 +239,29 @@ impl OutgoingConfig {
     pub fn smart_host(&self) -> Option<&MailRouteTargetConfig> {
         let mut routes = self.route.iter();
         routes
-            .find(|route| route.domain == MailRouteDomain::All)?
+            .find(|route| route.domain == MailRouteDomain::All && route.sender.is_none())?
             .to
             .as_ref()
     }
 }
 
 impl MailRouteConfig {
+    /// Returns the unique name of the route: `*`, or `* from example.org`.
+    pub fn name(&self) -> String {
+        match &self.sender {
+            Some(sender) => format!("{} from {sender}", self.domain),
+            None => self.domain.to_string(),
+        }
+    }
+
+    /// False if the route only shapes traffic, and leaves the next hop to less specific routes.
+    pub fn sets_next_hop(&self) -> bool {
+        self.to.is_some()
+            || self.port != SMTP_PORT
+            || self.tls != MailRouteTlsConfig::Policy
+            || self.shaping == MailRouteShaping::default()
+    }
+
     /// True if the route uses implicit TLS.
     pub fn implicit_tls(&self) -> bool {
         self.port == SUBMISSIONS_PORT
@@ -314,13 +357,17 @@ fn check(outgoing: &OutgoingConfig, section: &TableReader<'_, '_>) {
         );
         report("connections_per_destination", text);
     }
-    for is_ipv4 in [true, false] {
-        let of_family = outgoing.source_addresses.iter();
-        if of_family.filter(|ip| ip.is_ipv4() == is_ipv4).count() > 1 {
-            let text = "at most one IPv4 and one IPv6 address are allowed";
-            report("source_addresses", text.to_owned());
-        }
+    if has_two_of_a_family(&outgoing.source_addresses) {
+        report("source_addresses", ONE_SOURCE_PER_FAMILY.to_owned());
     }
+}
+
+const ONE_SOURCE_PER_FAMILY: &str = "at most one IPv4 and one IPv6 address are allowed; give each \
+    further address to a sender, in an [[outgoing.route]] of its own";
+
+fn has_two_of_a_family(addresses: &[IpAddr]) -> bool {
+    let ipv4 = addresses.iter().filter(|ip| ip.is_ipv4()).count();
+    ipv4 > 1 || addresses.len() - ipv4 > 1
 }
 
 fn read_routes(section: &TableReader<'_, '_>) -> Vec<MailRouteConfig> {
@@ -333,8 +380,11 @@ fn read_routes(section: &TableReader<'_, '_>) -> Vec<MailRouteConfig> {
         let Some(route) = read_route(&entry, &report) else {
             continue;
         };
-        if routes.iter().any(|known| known.domain == route.domain) {
-            report(format!("duplicate route for {}", route.domain));
+        if routes
+            .iter()
+            .any(|known| known.domain == route.domain && known.sender == route.sender)
+        {
+            report(format!("duplicate route for {}", route.name()));
         } else if routes.len() == ROUTES_MAX {
             report(format!("at most {ROUTES_MAX} routes are allowed"));
             break;
@@ -362,8 +412,14 @@ fn read_route(entry: &TableReader<'_, '_>, report: &dyn Fn(String)) -> Option<Ma
         password_file,
         tls,
         certificate_names,
+        sender,
+        source_addresses,
+        helo,
+        connections,
+        rate,
+        messages_per_session,
     } = RouteKeys::read(entry);
-    if entry.line_of("domain").is_none() {
+    if entry.line_of("domain").is_none() && entry.line_of("sender").is_none() {
         report("`domain` is missing; set domain = \"*\" for a relay host".to_owned());
     }
     let to = match (host, mx_of) {
@@ -387,18 +443,29 @@ fn read_route(entry: &TableReader<'_, '_>, report: &dyn Fn(String)) -> Option<Ma
         }
     };
     let route = MailRouteConfig {
-        domain: domain?,
+        domain: domain.or(sender.as_ref().map(|_| MailRouteDomain::All))?,
+        sender,
         to,
         port: u16::try_from(port).unwrap_or(SMTP_PORT),
         tls,
         certificate_names,
         login,
+        shaping: MailRouteShaping {
+            source_addresses,
+            helo,
+            connections,
+            rate,
+            messages_per_session,
+        },
     };
     check_route(&route, report);
     Some(route)
 }
 
 fn check_route(route: &MailRouteConfig, report: &dyn Fn(String)) {
+    if has_two_of_a_family(&route.shaping.source_addresses) {
+        report(format!("source_addresses: {ONE_SOURCE_PER_FAMILY}"));
+    }
     let by_address = matches!(
         route.to,
         Some(MailRouteTargetConfig::Host(MailRouteHost::Address(_)))

@@ -81,6 +81,7 @@ pub(super) async fn running_server(
         audit_log: services.recorder.audit_log(),
         filter,
         backend_transport: outgoing.map(OutgoingMail::backends),
+        traffic_shaper: outgoing.map(OutgoingMail::shaper),
         sieve_delivery: outgoing.map(OutgoingMail::sieve),
         crashes: bootstrap.crash_record.crashes(),
         stopping: AtomicBool::new(false),

@@ -90,6 +90,7 @@ pub struct RunningServer {
     /// Delivery through Sieve scripts; `None` on nodes that accept no mail.
     pub(super) sieve_delivery: Option<Arc<SieveDelivery>>,
     pub(super) backend_transport: Option<mailrook_sender::BackendTransport>,
+    pub(super) traffic_shaper: Option<Arc<mailrook_sender::TrafficShaper>>,
     /// Sessions of all nodes.
     pub(super) sessions: Arc<ClusterSessions>,
     /// Logs sessions that stalled waiting for the store.

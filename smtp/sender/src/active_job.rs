@@ -10,20 +10,26 @@ use mailrook_types::Timestamp;
 use tokio::sync::mpsc;
 
 use crate::{
-    AttemptResults, DeliveryAttempt, DeliveryResult,
+    AttemptResults, DeliveryAttempt, DeliveryDiagnostic, DeliveryResult,
     attempt_evaluation::{DsnAction, DsnRecipient, PendingDsn, evaluate_attempt},
     attempt_log, delay_report,
     failure_rule::{FailureAction, LastResort},
+    fairness::SenderKey,
     last_resort::FailedJob,
     message_jobs::MessageJobs,
     metrics::add,
     runner::RunnerState,
+    shaping::{POSTPONED_STATUS, Postponement, Turn, replies},
     shard_worker::FinishedJob,
 };
 
 /// A delivery job in flight. Dropping it always notifies its worker.
 pub(crate) struct ActiveJob {
     pub(crate) attempt: DeliveryAttempt,
+    /// Permission to send despite a rate limit or pause.
+    pub(crate) turn: Option<Turn>,
+    /// Time of the next attempt, in place of the retry schedule.
+    postponed_until: Option<Timestamp>,
     claim: JobClaimId,
     /// Channel to the worker. `None` once the result has been merged into another job's.
     finished: Option<mpsc::UnboundedSender<FinishedJob>>,
@@ -41,11 +47,53 @@ impl ActiveJob {
     ) -> ActiveJob {
         ActiveJob {
             attempt,
+            turn: None,
+            postponed_until: None,
             claim,
             finished: Some(finished),
             report: None,
             message_jobs: Some(message_jobs),
         }
+    }
+
+    pub(crate) fn sender(&self) -> SenderKey {
+        SenderKey::of(&self.attempt.job.envelope)
+    }
+
+    /// Defers all recipients without an attempt.
+    pub(crate) async fn defer(self, shared: &Arc<RunnerState>, status: DeliveryDiagnostic) {
+        let recipients = self.attempt.job.recipients.len();
+        let results = AttemptResults::all(recipients, &DeliveryResult::Deferred(status));
+        self.finish(shared, &results, None).await;
+    }
+
+    /// Defers all recipients until their turn is near. Expiry and delay DSNs apply as usual.
+    pub(crate) async fn postpone(mut self, shared: &Arc<RunnerState>, postponement: Postponement) {
+        self.postponed_until = Some(postponement.until);
+        self.defer(shared, postponement.status).await;
+    }
+
+    /// Adjusts the `scheduled` time of the next attempt. The store counts postponements as attempts,
+    /// so the delay after one, or after throttling, follows from the message's age instead.
+    fn retry_time(
+        &self,
+        shared: &RunnerState,
+        results: &AttemptResults,
+        scheduled: Timestamp,
+    ) -> Timestamp {
+        let (job, now) = (&self.attempt.job, Timestamp::now());
+        if let Some(until) = self.postponed_until {
+            return until.min(job.envelope.expires.max(scheduled));
+        }
+        let was_postponed = (job.recipients.iter())
+            .filter_map(|(_, to)| to.last_diagnostic.as_deref())
+            .any(|text| DeliveryDiagnostic::parse(text).status == POSTPONED_STATUS);
+        if !was_postponed && replies::find_throttling(results).is_none() {
+            return scheduled;
+        }
+        let first = shared.settings.retry_schedule.retry_delay(job.id, 1);
+        let age = now.saturating_since(job.envelope.received);
+        scheduled.min(now.saturating_add(first.max(age / 4)))
     }
 
     /// Evaluates the results, and generates a DSN if one is due.
@@ -55,6 +103,7 @@ impl ActiveJob {
         results: &AttemptResults,
         rest: Option<Timestamp>,
     ) {
+        self.turn = None;
         let results =
             &*crate::journal_retry::defer_failures(self.attempt.job.envelope.origin, results);
         shared.metrics.count_results(&results.results);
@@ -86,6 +135,7 @@ impl ActiveJob {
                 }
             }
         }
+        evaluation.report.retry_at = self.retry_time(shared, results, evaluation.report.retry_at);
         attempt_log::log_attempt(&shared.settings.tracer, &self.attempt, results, &evaluation);
         // Record the result now, even if generating the DSN fails: mail that a remote host has
         // accepted must not be sent again.

@@ -1,5 +1,5 @@
 //! Applies the [sender policies](crate::SenderPolicies) to claimed jobs: each job is held, is
-//! deferred, or goes to the dispatcher with its next hop. If the policies cannot be read, the job is
+//! deferred, or goes to the dispatcher with its route. If the policies cannot be read, the job is
 //! deferred.
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -66,10 +66,13 @@ impl Admission {
         let mut suspended = Vec::new();
         let mut jobs = jobs.into_iter();
         while let Some(job) = jobs.next() {
-            let transport = &*self.shared.transport;
-            let disposition = self.policies.disposition(&job.attempt.job, transport).await;
+            let (transport, routes) = (&*self.shared.transport, &self.shared.routes);
+            let disposition = self
+                .policies
+                .disposition(&job.attempt.job, transport, routes)
+                .await;
             match disposition {
-                Ok(Disposition::Send(relay)) => self.dispatcher.accept(job, relay),
+                Ok(Disposition::Send(route)) => self.dispatcher.accept(job, route),
                 Ok(Disposition::Hold(account)) => held.entry(account).or_default().push(job),
                 Ok(Disposition::Defer(reason)) => suspended.push((job, reason)),
                 Err(error) => {

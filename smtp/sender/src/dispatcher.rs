@@ -1,9 +1,10 @@
 //! Assigns jobs to connections. Messages for one destination share its connections, and each
-//! connection sends them sequentially. Each combination of sender-dependent relay host and
-//! credentials has its own connections.
+//! connection sends them sequentially. Each route has its own connections.
+
+mod limits;
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::HashMap,
     panic::AssertUnwindSafe,
     sync::{Arc, atomic::Ordering},
 };
@@ -17,17 +18,27 @@ use tokio::{
 };
 
 use crate::{
-    AttemptResults, DeliveryDiagnostic, DeliveryResult, QueueRunnerMetrics, SenderRelay,
-    TransportConnection, UnreachableDestination, active_job::ActiveJob, admission, metrics::add,
-    runner::RunnerState, sender_policies::Disposition, settings::IDLE_CONNECTION_TIMEOUT,
+    AttemptResults, DeliveryDiagnostic, DeliveryResult, NextHop, OutboundRoute, QueueRunnerMetrics,
+    TransportConnection, UnreachableDestination,
+    active_job::ActiveJob,
+    admission,
+    fairness::SenderQueue,
+    metrics::add,
+    runner::RunnerState,
+    sender_policies::Disposition,
+    settings::IDLE_CONNECTION_TIMEOUT,
+    shaping::{Clearance, ConnectionLimit, Lane, replies},
     transport::has_local_target,
 };
 
-/// Recipient domain, with the sender's relay host if its mail goes through one.
+/// Number of messages after which a connection yields its route's slot to another domain.
+const MESSAGES_BEFORE_YIELD: usize = 20;
+
+/// Recipient domain, with its route unless that is the default one.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Destination {
     domain: Domain,
-    relay: Option<Arc<SenderRelay>>,
+    route: Option<Arc<OutboundRoute>>,
     /// True for jobs that name local accounts by ID, which must never take a remote connection.
     is_local: bool,
 }
@@ -35,7 +46,7 @@ struct Destination {
 /// Jobs and connections of one destination.
 #[derive(Default)]
 struct DestinationQueue {
-    waiting: VecDeque<ActiveJob>,
+    waiting: SenderQueue<ActiveJob>,
     /// Number of connections, including those that are being opened.
     connections: usize,
     /// Connections that are being opened.
@@ -66,7 +77,7 @@ impl DestinationQueue {
 
     /// Takes the next job, and wakes another connection if more jobs are waiting.
     fn next(&mut self) -> Option<ActiveJob> {
-        let active_job = self.waiting.pop_front();
+        let active_job = self.waiting.pop();
         if !self.waiting.is_empty() {
             self.work_added.notify_one();
         }
@@ -95,12 +106,16 @@ impl Dispatcher {
 
     /// Accepts a job. If the runner is stopping, the job is released, because no connection would
     /// pick it up.
-    pub(crate) fn accept(self: &Arc<Self>, active_job: ActiveJob, relay: Option<Arc<SenderRelay>>) {
+    pub(crate) fn accept(
+        self: &Arc<Self>,
+        active_job: ActiveJob,
+        route: Option<Arc<OutboundRoute>>,
+    ) {
         let domain = active_job.attempt.job.destination.clone();
         let is_local = has_local_target(&active_job.attempt.job);
         let destination = Destination {
             domain,
-            relay,
+            route,
             is_local,
         };
         {
@@ -110,7 +125,7 @@ impl Dispatcher {
                 return;
             }
             let queue = queues.entry(destination.clone()).or_default();
-            queue.waiting.push_back(active_job);
+            queue.waiting.push(active_job.sender(), active_job);
             queue.work_added.notify_one();
         }
         self.open_connections(&destination);
@@ -127,7 +142,7 @@ impl Dispatcher {
             let mut queues = self.queues.lock();
             queues
                 .values_mut()
-                .flat_map(|queue| queue.waiting.drain(..))
+                .flat_map(|queue| queue.waiting.take_all())
                 .collect()
         };
         drop(waiting);
@@ -139,9 +154,7 @@ impl Dispatcher {
         let Some(queue) = queues.get_mut(destination) else {
             return false;
         };
-        if !queue
-            .wants_connection(self.shared.settings.outgoing.connections_per_destination as usize)
-        {
+        if !queue.wants_connection(self.connections_max(destination)) {
             return false;
         }
         let Ok(permit) = Arc::clone(&self.connections).try_acquire_owned() else {
@@ -154,6 +167,9 @@ impl Dispatcher {
             dispatcher: Arc::clone(self),
             destination: destination.clone(),
             permit: Some(permit),
+            route_slot: None,
+            lane: None,
+            next_hop: String::new(),
         };
         tokio::spawn(connection.run());
         true
@@ -163,11 +179,12 @@ impl Dispatcher {
     /// closing connections may pick the same destination, so this loops until no destination needs
     /// a connection or no slot is free.
     fn assign_free_connections(self: &Arc<Self>) {
-        let most = self.shared.settings.outgoing.connections_per_destination as usize;
         while self.connections.available_permits() > 0 {
             let next = {
                 let queues = self.queues.lock();
-                let wanting = queues.iter().filter(|(_, one)| one.wants_connection(most));
+                let wanting = queues
+                    .iter()
+                    .filter(|(to, one)| one.wants_connection(self.connections_max(to)));
                 let fewest = wanting.min_by_key(|(_, queue)| queue.connections);
                 fewest.map(|(destination, _)| destination.clone())
             };
@@ -178,13 +195,26 @@ impl Dispatcher {
         }
     }
 
+    fn connections_max(&self, destination: &Destination) -> usize {
+        let of_route = destination
+            .route
+            .as_ref()
+            .and_then(|route| route.connections.as_ref());
+        let default = self.shared.settings.outgoing.connections_per_destination;
+        of_route.map_or(default, |(limit, _)| *limit) as usize
+    }
+
     fn next(&self, destination: &Destination) -> Option<ActiveJob> {
         self.queues.lock().get_mut(destination)?.next()
     }
 
     /// Waits for the destination's next job. Returns `None` after the idle timeout, or if the
-    /// runner is stopping.
-    async fn next_job(&self, destination: &Destination) -> Option<ActiveJob> {
+    /// runner is stopping, or if another connection waits for a slot of `limit`.
+    async fn next_job(
+        &self,
+        destination: &Destination,
+        limit: Option<&ConnectionLimit>,
+    ) -> Option<ActiveJob> {
         if *self.shared.stopping.borrow() {
             return None;
         }
@@ -205,7 +235,14 @@ impl Dispatcher {
                 more.notified().await;
             }
         });
+        let contended = async {
+            match limit {
+                Some(limit) => limit.wait_until_contended().await,
+                None => std::future::pending().await,
+            }
+        };
         let active_job = tokio::select! {
+            () = contended => None,
             active_job = wait => active_job.ok(),
             () = self.shared.wait_until_stopping() => None,
         };
@@ -223,34 +260,57 @@ struct DestinationConnection {
     dispatcher: Arc<Dispatcher>,
     destination: Destination,
     permit: Option<OwnedSemaphorePermit>,
+    /// Slot of the route's own connection limit.
+    route_slot: Option<OwnedSemaphorePermit>,
+    /// Limits of a remote destination.
+    lane: Option<Arc<Lane>>,
+    /// [`Provider::next_hop`](crate::Provider::next_hop) of a remote destination.
+    next_hop: String,
 }
 
 impl DestinationConnection {
-    async fn run(self) {
+    async fn run(mut self) {
         let shared = Arc::clone(&self.dispatcher.shared);
-        let opened = {
-            let _connecting = ConnectingGuard(&self);
-            let Destination { domain, relay, .. } = &self.destination;
-            match relay {
-                Some(relay) => shared.transport.open_relay(domain, relay).await,
-                None if self.destination.is_local => shared.transport.open_local(domain).await,
-                None => shared.transport.open(domain).await,
-            }
+        let connecting = ConnectingGuard(Arc::clone(&self.dispatcher), self.destination.clone());
+        let Some(clearance) = self.apply_limits(&shared).await else {
+            return;
         };
+        let Destination { domain, route, .. } = &self.destination;
+        let opened = match route {
+            Some(route) => shared.transport.open_route(domain, route).await,
+            None if self.destination.is_local => shared.transport.open_local(domain).await,
+            None => shared.transport.open(domain).await,
+        };
+        drop(connecting);
         match opened {
             Ok(connection) => {
                 let _open = OpenConnectionGuard::new(&shared.metrics);
                 self.serve(&shared, connection).await;
             }
-            Err(unreachable) => self.defer_waiting(&shared, &unreachable).await,
+            Err(unreachable) => self.defer_waiting(&shared, &unreachable, clearance).await,
         }
     }
 
     async fn serve(&self, shared: &Arc<RunnerState>, mut connection: Box<dyn TransportConnection>) {
+        let limit = self
+            .lane
+            .as_ref()
+            .and_then(|lane| lane.connections.as_deref());
+        let mut messages = 0;
         while connection.is_open() {
-            let Some(active_job) = self.dispatcher.next_job(&self.destination).await else {
+            let Some(mut active_job) = self.dispatcher.next_job(&self.destination, limit).await
+            else {
                 break;
             };
+            let mut clearance = Clearance::default();
+            if let Some(lane) = &self.lane {
+                clearance = lane.clearance().await;
+                if !clearance.admits(active_job.turn.as_ref()) {
+                    self.pace(lane, active_job);
+                    continue;
+                }
+            }
+            active_job.turn = None;
             // This connection works and is now busy, so more may be opened.
             self.dispatcher.open_connections(&self.destination);
             if active_job.attempt.lease.is_lost() {
@@ -277,12 +337,33 @@ impl DestinationConnection {
                 let results = AttemptResults::all(recipients, &DeliveryResult::Deferred(fault));
                 return active_job.finish(shared, &results, None).await;
             };
-            let Destination { domain, relay, .. } = &self.destination;
-            let reached = relay.as_ref().map_or(domain, |relay| &relay.host);
-            shared.recovery.record_attempt(reached, &results);
+            let is_throttled = self.record_attempt(shared, clearance, &results).await;
             active_job.finish(shared, &results, None).await;
+            messages += 1;
+            let is_awaited = limit.is_some_and(ConnectionLimit::is_contended);
+            if is_throttled || (is_awaited && messages >= MESSAGES_BEFORE_YIELD) {
+                break;
+            }
         }
         connection.close().await;
+    }
+
+    /// Records what an attempt says about the next hop. Returns true if it was throttled.
+    async fn record_attempt(
+        &self,
+        shared: &RunnerState,
+        clearance: Clearance,
+        results: &AttemptResults,
+    ) -> bool {
+        let Destination { domain, route, .. } = &self.destination;
+        match route.as_ref().map(|route| &route.next_hop) {
+            Some(NextHop::Relay(relay)) => shared.recovery.record_attempt(&relay.host, results),
+            _ => shared.recovery.record_attempt(domain, results),
+        }
+        match &self.lane {
+            Some(lane) => lane.record(clearance, results).await,
+            None => false,
+        }
     }
 
     /// True if the job may still use this connection. False if its sender has been put on hold or
@@ -291,21 +372,28 @@ impl DestinationConnection {
         let Some(policies) = &shared.settings.sender_policies else {
             return true;
         };
-        let disposition = policies.disposition(&active_job.attempt.job, &*shared.transport);
-        matches!(disposition.await, Ok(Disposition::Send(relay)) if relay == self.destination.relay)
+        let disposition =
+            policies.disposition(&active_job.attempt.job, &*shared.transport, &shared.routes);
+        matches!(disposition.await, Ok(Disposition::Send(route)) if route == self.destination.route)
     }
 
     /// True if all mail for the domain takes this route. Only then may its failure start the
-    /// domain's backoff, which delays every job.
+    /// domain's backoff, which delays every job. Otherwise only the next hop backs off.
     fn is_only_route(&self, shared: &RunnerState) -> bool {
-        let Destination { domain, relay, .. } = &self.destination;
+        let domain = &self.destination.domain;
         let policies = shared.settings.sender_policies.as_ref();
         let has_relays = policies.is_some_and(|policies| policies.has_relays());
-        relay.is_none() && !(has_relays && shared.transport.allows_sender_relay(domain))
+        let may_be_relayed = has_relays && shared.transport.allows_sender_relay(domain);
+        !may_be_relayed && !shared.routes.depends_on_sender()
     }
 
     /// Defers the jobs that wait for the destination, unless it has another open connection.
-    async fn defer_waiting(&self, shared: &Arc<RunnerState>, unreachable: &UnreachableDestination) {
+    async fn defer_waiting(
+        &self,
+        shared: &Arc<RunnerState>,
+        unreachable: &UnreachableDestination,
+        clearance: Clearance,
+    ) {
         add(&shared.metrics.unreachable);
         let (outcome, rest) = match unreachable {
             UnreachableDestination::Temporary(status) => {
@@ -322,16 +410,30 @@ impl DestinationConnection {
             match queues.get_mut(&self.destination) {
                 // The other connections are still being opened, and would fail as well.
                 Some(queue) if queue.connections == queue.connecting + 1 => {
-                    std::mem::take(&mut queue.waiting)
+                    queue.waiting.take_all()
                 }
                 Some(queue) => {
                     queue.no_new_connections_until =
                         Some(Instant::now() + shared.settings.unreachable_retry_delay);
-                    VecDeque::new()
+                    Vec::new()
                 }
-                None => VecDeque::new(),
+                None => Vec::new(),
             }
         };
+        if let (Some(lane), DeliveryResult::Deferred(status)) = (&self.lane, &outcome)
+            && !waiting.is_empty()
+        {
+            if replies::is_throttling(status) {
+                lane.pause(clearance, status).await;
+                for active_job in waiting {
+                    self.pace(lane, active_job);
+                }
+                return;
+            }
+            if rest.is_none() {
+                lane.back_off(&self.next_hop, status).await;
+            }
+        }
         for active_job in waiting {
             let results = AttemptResults::all(active_job.attempt.job.recipients.len(), &outcome);
             active_job.finish(shared, &results, rest).await;
@@ -356,15 +458,11 @@ impl Drop for OpenConnectionGuard<'_> {
 }
 
 /// Guard that counts a connection while it is being opened.
-struct ConnectingGuard<'a>(&'a DestinationConnection);
+struct ConnectingGuard(Arc<Dispatcher>, Destination);
 
-impl Drop for ConnectingGuard<'_> {
+impl Drop for ConnectingGuard {
     fn drop(&mut self) {
-        let DestinationConnection {
-            dispatcher,
-            destination,
-            ..
-        } = self.0;
+        let ConnectingGuard(dispatcher, destination) = &*self;
         if let Some(queue) = dispatcher.queues.lock().get_mut(destination) {
             queue.connecting -= 1;
         }
@@ -385,6 +483,7 @@ impl Drop for DestinationConnection {
                 }
             }
         }
+        drop(self.route_slot.take());
         drop(self.permit.take());
         if !*self.dispatcher.shared.stopping.borrow() {
             self.dispatcher.assign_free_connections();

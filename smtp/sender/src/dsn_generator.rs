@@ -18,6 +18,7 @@ use crate::{
     dsn::{self, DsnWriter},
     dsn_message::{HEADER_LEN_MAX, ReturnedContent, bounded_header},
     dsn_signer, is_program_account,
+    sender_policies::causing_account,
 };
 
 /// Generates DSNs.
@@ -103,6 +104,12 @@ impl DsnGenerator {
                     account,
                     filing: None,
                 });
+            if target.is_none() {
+                // A DSN for a remote sender takes the route of the account that caused it.
+                let recipient = job.recipients.iter().find_map(|(_, to)| to.target.as_ref());
+                mail.envelope.custody.sender_account =
+                    causing_account(&job.envelope).or(recipient.map(|to| to.account));
+            }
             for recipient in mail.jobs.iter_mut().flat_map(|job| &mut job.recipients) {
                 recipient.target.clone_from(&target);
             }

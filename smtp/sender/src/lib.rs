@@ -6,7 +6,8 @@
 //! by SMTP to a remote host, or to a local user: directly, or at a back end ([`BackendTransport`]).
 //! [`attempt_evaluation`] decides, without I/O, what a result means for the recipients and the sender.
 //! [`failure_rule`] decides where the copy of a failed recipient goes, so that it is never lost.
-//! [`SenderPolicies`] hold an account's outbound mail, and choose relay hosts by sender.
+//! [`SenderPolicies`] hold an account's outbound mail, and choose its [`OutboundRoute`].
+//! The [`TrafficShaper`] applies rates, and pauses providers that throttle.
 //!
 //! All state here may be lost at any time: the queue in the store is authoritative, and another front end takes over
 //! the claims once their leases have expired.
@@ -33,6 +34,7 @@ mod dsn_message;
 mod dsn_signer;
 mod explanation;
 pub mod failure_rule;
+mod fairness;
 mod final_replies;
 mod forward_notice;
 mod forwarder;
@@ -44,6 +46,7 @@ mod lease;
 mod local_transport;
 mod message_jobs;
 mod metrics;
+mod outbound_route;
 mod quarantine;
 mod queue_journal;
 mod queued_provenance;
@@ -55,6 +58,7 @@ mod runner;
 mod schedule;
 mod sender_policies;
 mod settings;
+mod shaping;
 mod shard_worker;
 mod smtp_connection;
 mod smtp_transport;
@@ -80,6 +84,7 @@ pub use hourly_counters::{CountedUnit, CounterName, HourlyCounters};
 pub use lease::{JobLease, LeaseLostError};
 pub use local_transport::LocalTransport;
 pub use metrics::QueueRunnerMetrics;
+pub use outbound_route::{NextHop, OutboundRoute};
 pub use quarantine::{
     QUARANTINE_TICK, is_quarantine_full, is_quarantine_full_for_users, measure_quarantine,
 };
@@ -94,10 +99,11 @@ pub use sender_policies::{
     retain_redirected,
 };
 pub use settings::QueueRunnerSettings;
+pub use shaping::{PausedProvider, Provider, TrafficShaper, retry_providers};
 pub use smtp_connection::{ByteStream, SmtpConnection, TlsHandshake};
 pub use smtp_transport::{
-    RouteLogin, SmtpRoute, SmtpTransport, SmtpTransportDependencies, SmtpTransportSettings,
-    TlsReportCollector,
+    MtaStsPolicyTable, RouteLogin, SmtpRoute, SmtpTransport, SmtpTransportDependencies,
+    SmtpTransportSettings, TlsReportCollector,
 };
 pub use srs_rewriter::SrsRewriter;
 pub use system_users::{

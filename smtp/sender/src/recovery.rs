@@ -24,6 +24,7 @@ use tokio::{
 
 use crate::{
     AttemptResults, DeliveryDiagnostic, DeliveryResult, RetrySchedule, runner::RunnerState,
+    shaping::POSTPONED_STATUS,
 };
 
 /// Minimum time without a successful delivery for the next success to count as a recovery.
@@ -126,7 +127,7 @@ fn unreachable_host(status: &DeliveryDiagnostic) -> Option<&str> {
     match (&status.reply, &status.reason) {
         // RFC 5321 §3.8: the service is closing, whatever the command was.
         (Some(reply), _) if reply.starts_with("421") => status.remote.as_deref(),
-        (None, Some(reason)) => {
+        (None, Some(reason)) if status.status != POSTPONED_STATUS => {
             // RFC 3463 §3.5: network and routing; §3.8, X.7.5: TLS failed.
             let is_about_host = status.status.starts_with("4.4.") || status.status == "4.7.5";
             let host = reason.split_once(": ").map_or("", |(host, _)| host);

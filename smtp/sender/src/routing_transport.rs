@@ -5,7 +5,7 @@ use mailrook_store_api::StoreError;
 use mailrook_types::Domain;
 
 use crate::{
-    DeliveryDiagnostic, LocalTransport, MailTransport, SenderRelay, SmtpTransport,
+    DeliveryDiagnostic, LocalTransport, MailTransport, OutboundRoute, Provider, SmtpTransport,
     TransportConnection, UnreachableDestination,
 };
 
@@ -23,6 +23,18 @@ impl MailTransport for RoutingTransport {
         destination: &'a Domain,
     ) -> BoxFuture<'a, Result<Box<dyn TransportConnection>, UnreachableDestination>> {
         async move {
+            self.open_route(destination, &OutboundRoute::default())
+                .await
+        }
+        .boxed()
+    }
+
+    fn open_route<'a>(
+        &'a self,
+        destination: &'a Domain,
+        route: &'a OutboundRoute,
+    ) -> BoxFuture<'a, Result<Box<dyn TransportConnection>, UnreachableDestination>> {
+        async move {
             let is_local = self.local.is_local_domain(destination).await;
             if is_local.map_err(|error| lookup_failed(destination, &error))? {
                 return self.local.open(destination).await;
@@ -30,7 +42,7 @@ impl MailTransport for RoutingTransport {
             let Some(remote) = &self.remote else {
                 return Err(suspended());
             };
-            let opened = remote.open(destination).await;
+            let opened = remote.open_route(destination, route).await;
             if matches!(opened, Err(UnreachableDestination::Permanent(_))) {
                 // The cache may lack a domain that was added a moment ago.
                 let is_local = self.local.is_local_domain_now(destination).await;
@@ -54,15 +66,18 @@ impl MailTransport for RoutingTransport {
         (self.remote.as_ref()).is_some_and(|remote| remote.allows_sender_relay(destination))
     }
 
-    fn open_relay<'a>(
+    fn provider<'a>(
         &'a self,
         destination: &'a Domain,
-        relay: &'a SenderRelay,
-    ) -> BoxFuture<'a, Result<Box<dyn TransportConnection>, UnreachableDestination>> {
-        match &self.remote {
-            Some(remote) => remote.open_relay(destination, relay),
-            None => async { Err(suspended()) }.boxed(),
+        route: &'a OutboundRoute,
+    ) -> BoxFuture<'a, Option<Provider>> {
+        async move {
+            if matches!(self.local.is_local_domain(destination).await, Ok(true)) {
+                return None;
+            }
+            self.remote.as_ref()?.provider(destination, route).await
         }
+        .boxed()
     }
 }
 

@@ -10,7 +10,7 @@ use std::{
 };
 
 use mailrook_store_api::{
-    MailQueue, PreparedMessage,
+    MailQueue, OutgoingMessage, PreparedMessage,
     shard::{ClaimedJobBatch, JobClaimRequest, limits::JOBS_CLAIMED_MAX},
 };
 use mailrook_supervisor::supervise;
@@ -25,7 +25,9 @@ use tokio::{
 use crate::{
     MailTransport, QueueRunnerMetrics, QueueRunnerSettings,
     dispatcher::Dispatcher,
+    fairness::{RecentSenders, SenderKey},
     final_replies::FinalReplies,
+    outbound_route::RouteSelector,
     recovery::{self, DestinationRecovery},
     settings::{ACTIVE_JOBS_MAX, LEASE_DURATION, POLL_INTERVAL, remote_poll_interval},
     shard_worker::{self, GrantedJobs},
@@ -47,6 +49,8 @@ pub(crate) struct RunnerState {
     pub(crate) queue: Arc<dyn MailQueue>,
     pub(crate) transport: Arc<dyn MailTransport>,
     pub(crate) settings: QueueRunnerSettings,
+    pub(crate) routes: RouteSelector,
+    recent_senders: Mutex<RecentSenders>,
     pub(crate) client: StoreClientId,
     pub(crate) metrics: QueueRunnerMetrics,
     /// Tracks which hosts and destinations accept mail again after an outage.
@@ -93,10 +97,16 @@ impl RunnerState {
     /// Builds a claim request for the remaining job capacity. Returns `None` if the runner is at
     /// capacity.
     pub(crate) fn claim_request(&self) -> Option<JobClaimRequest> {
+        self.scaled_claim_request(1)
+    }
+
+    /// Like [`Self::claim_request`], with all limits multiplied by `factor`.
+    fn scaled_claim_request(&self, factor: u32) -> Option<JobClaimRequest> {
         if *self.stopping.borrow() {
             return None;
         }
-        let room = ACTIVE_JOBS_MAX.saturating_sub(self.active_jobs.load(Ordering::Relaxed));
+        let room = (ACTIVE_JOBS_MAX * factor as usize)
+            .saturating_sub(self.active_jobs.load(Ordering::Relaxed));
         let limit = u32::try_from(room)
             .unwrap_or(u32::MAX)
             .min(JOBS_CLAIMED_MAX);
@@ -104,7 +114,10 @@ impl RunnerState {
             runner: self.client,
             lease_ms: LEASE_DURATION.as_millis() as u32,
             limit,
-            per_destination_max: self.settings.jobs_per_destination_max,
+            per_destination_max: self
+                .settings
+                .jobs_per_destination_max
+                .saturating_mul(factor),
         })
     }
 
@@ -162,6 +175,8 @@ impl QueueRunner {
         let shared = Arc::new(RunnerState {
             queue,
             transport,
+            routes: RouteSelector::new(&settings.outgoing.route),
+            recent_senders: Mutex::default(),
             settings,
             client,
             metrics: QueueRunnerMetrics::default(),
@@ -232,6 +247,14 @@ impl QueueRunnerHandle {
     /// `None` if this runner is at capacity; another runner then claims the jobs.
     pub fn claim_request(&self) -> Option<JobClaimRequest> {
         self.0.claim_request()
+    }
+
+    /// Like [`Self::claim_request`], for a known message. An occasional sender gets twice the limits,
+    /// so that its mail overtakes a backlog that has reached them.
+    pub fn claim_request_for(&self, mail: &OutgoingMessage) -> Option<JobClaimRequest> {
+        let sender = SenderKey::of(&mail.envelope);
+        let is_occasional = self.0.recent_senders.lock().add(sender, mail.jobs.len());
+        self.0.scaled_claim_request(1 + u32::from(is_occasional))
     }
 
     /// Accepts jobs that the store granted for a [request](QueueRunnerHandle::claim_request) sent

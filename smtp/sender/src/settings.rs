@@ -5,7 +5,10 @@ use std::{sync::Arc, time::Duration};
 use mailrook_config::OutgoingConfig;
 use mailrook_types::Domain;
 
-use crate::{DsnGenerator, DsnSigner, QueueJournal, RetrySchedule, ReturnPaths, SenderPolicies};
+use crate::{
+    DsnGenerator, DsnSigner, QueueJournal, RetrySchedule, ReturnPaths, SenderPolicies,
+    TrafficShaper,
+};
 
 /// Duration of the lease on claimed delivery jobs, in Raft log time. Including the store's takeover
 /// delay, the jobs of a dead runner resume within five seconds, and one lost renewal is harmless.
@@ -91,6 +94,8 @@ pub struct QueueRunnerSettings {
     pub tracer: mailrook_trace::Tracer,
     /// Holds and relay hosts by sender. If `None`, the mail of all senders is treated alike.
     pub sender_policies: Option<Arc<SenderPolicies>>,
+    /// Rates and pauses. If `None`, mail is sent as fast as possible.
+    pub shaper: Option<Arc<TrafficShaper>>,
     /// Journal of the mail that is created after acceptance. If `None`, that mail is not journaled.
     pub journal: Option<Arc<dyn QueueJournal>>,
     /// Maximum number of concurrent jobs per destination and shard, across all front ends.
@@ -109,6 +114,7 @@ impl QueueRunnerSettings {
             return_paths: None,
             tracer: mailrook_trace::Tracer::default(),
             sender_policies: None,
+            shaper: None,
             journal: None,
             jobs_per_destination_max: 100,
         }

@@ -24,7 +24,7 @@ use tokio::{
 
 use crate::{
     AttemptResults, BodyReadError, DeliveryAttempt, DeliveryDiagnostic, DeliveryResult,
-    TransportConnection, body::unreadable_body_result,
+    TransportConnection, body::unreadable_body_result, shaping::replies,
 };
 
 /// Base timeout for a message of any size: slightly more than the sum of the timeouts in
@@ -65,6 +65,8 @@ pub(crate) struct SendResult {
     /// True if another host may be tried: all recipients were deferred, and the remote host cannot
     /// have accepted the message for any of them.
     pub(crate) can_try_other_host: bool,
+    /// True if the host may have reached its limit of messages per session.
+    pub(crate) is_session_spent: bool,
 }
 
 /// Connection on which messages can be sent.
@@ -228,7 +230,7 @@ impl SmtpConnection {
         attempt: &DeliveryAttempt,
         whole: &SmtpEnvelope,
     ) -> SendResult {
-        let mut is_untouched = true;
+        let (mut is_untouched, mut is_session_spent) = (true, false);
         let mut results = vec![DeliveryResult::NotAttempted; whole.recipients.len()];
         let mut left: Vec<usize> = (0..results.len()).collect();
         while !left.is_empty() {
@@ -244,6 +246,7 @@ impl SmtpConnection {
             let mut next = Vec::new();
             for (at, spoken) in left.into_iter().zip(spoken) {
                 is_untouched &= can_try_other_host(&spoken);
+                is_session_spent |= suggests_session_limit(&spoken);
                 match self.to_result(spoken) {
                     Some(outcome) => results[at] = outcome,
                     None => next.push(at),
@@ -254,6 +257,7 @@ impl SmtpConnection {
         SendResult {
             results: AttemptResults { results },
             can_try_other_host: is_untouched,
+            is_session_spent,
         }
     }
 
@@ -396,6 +400,17 @@ fn can_try_other_host(outcome: &Spoken) -> bool {
         // Another host may offer REQUIRETLS (RFC 8689 §4.2.1).
         Spoken::Deferred(_) | Spoken::Unsupported(MissingCapability::RequireTls) => true,
         Spoken::NotSent(ended) => *ended != DisconnectReason::Abandoned,
+        _ => false,
+    }
+}
+
+/// True for a temporary failure of MAIL, and for one that names a limit of the session.
+fn suggests_session_limit(outcome: &Spoken) -> bool {
+    match outcome {
+        Spoken::Deferred(reply) | Spoken::NotSent(DisconnectReason::ServiceClosing(reply)) => {
+            matches!(reply.command, SentCommand::Mail | SentCommand::Rset)
+                || replies::is_session_limit(&reply.text)
+        }
         _ => false,
     }
 }

@@ -37,6 +37,16 @@ pub(crate) fn settings() -> QueueRunnerSettings {
     QueueRunnerSettings::new(domain("mx.example.test"))
 }
 
+/// Parses the bodies of `[[outgoing.route]]` tables.
+pub(crate) fn routes(tables: &[&str]) -> Vec<mailrook_config::MailRouteConfig> {
+    let least = "hostname = 'mx.example.test'\n[[tls.certificate]]\nchain = 'a'\nkey = 'b'";
+    let text = [&[least][..], tables]
+        .concat()
+        .join("\n[[outgoing.route]]\n");
+    let config = mailrook_config::Config::parse(&text, std::path::Path::new("/etc/m.toml"));
+    config.expect("a test's routes").outgoing.route
+}
+
 /// Envelope from `sender@example.test`, received at 0, with a lifetime of five days.
 pub(crate) fn envelope() -> QueuedEnvelope {
     QueuedEnvelope {

@@ -2,7 +2,7 @@
 
 mod custody;
 mod queue_journal;
-mod rig;
+pub(crate) mod rig;
 mod sender_policies;
 
 use std::{

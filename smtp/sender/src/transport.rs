@@ -6,7 +6,9 @@ use futures::future::BoxFuture;
 use mailrook_store_api::shard::ClaimedDeliveryJob;
 use mailrook_types::{Domain, ShardId};
 
-use crate::{AttemptResults, DeliveryDiagnostic, JobLease, QueuedBodyReader, SenderRelay};
+use crate::{
+    AttemptResults, DeliveryDiagnostic, JobLease, OutboundRoute, Provider, QueuedBodyReader,
+};
 
 /// Transport that opens connections to destinations: remote hosts or local mailboxes.
 pub trait MailTransport: Send + Sync + 'static {
@@ -30,16 +32,22 @@ pub trait MailTransport: Send + Sync + 'static {
         false
     }
 
-    /// Opens a connection to a sender's relay host, for a destination that
-    /// [allows](MailTransport::allows_sender_relay) one.
-    fn open_relay<'a>(
+    /// Opens a connection to a remote destination on a route other than the default one.
+    fn open_route<'a>(
+        &'a self,
+        destination: &'a Domain,
+        _route: &'a OutboundRoute,
+    ) -> BoxFuture<'a, Result<Box<dyn TransportConnection>, UnreachableDestination>> {
+        self.open(destination)
+    }
+
+    /// Finds the provider that gets a destination's mail. `None` exempts it from traffic shaping.
+    fn provider<'a>(
         &'a self,
         _destination: &'a Domain,
-        _relay: &'a SenderRelay,
-    ) -> BoxFuture<'a, Result<Box<dyn TransportConnection>, UnreachableDestination>> {
-        let status =
-            DeliveryDiagnostic::local("4.3.5", "the transport does not support relay hosts");
-        Box::pin(async { Err(UnreachableDestination::Temporary(status)) })
+        _route: &'a OutboundRoute,
+    ) -> BoxFuture<'a, Option<Provider>> {
+        Box::pin(async { None })
     }
 }
 

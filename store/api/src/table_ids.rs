@@ -94,6 +94,10 @@ table_ids! {
     RESTORE_RECEIPTS = SharedTableId(46);
     /// Accounts that wrote in the name of a domain that did not sign for them: `smtp/server`.
     WITHHELD_SIGNATURES = SharedTableId(55);
+    /// Rates, pauses and backoffs of outbound mail: `smtp/sender`.
+    TRAFFIC_SHAPING = SharedTableId(60);
+    /// MTA-STS policies of other domains: `smtp/sender`.
+    MTA_STS_POLICIES = SharedTableId(61);
 }
 
 const fn ascend(ids: &[SharedTableId]) -> bool {

@@ -21,6 +21,7 @@ pub struct Custody {
     /// Trust in the envelope sender, which decides if it may get a bounce.
     pub sender_trust: SenderTrust,
     /// The one local account that the reverse path named at acceptance. Bounces go to this ID.
+    /// For a DSN, which has no reverse path, the account whose route it takes.
     pub sender_account: Option<AccountId>,
     /// Account whose forwarding or script sent this copy on, and which gets it if that fails.
     pub forwarded_by: Option<ForwardOwner>,

@@ -33,6 +33,9 @@ use crate::{
 /// The store must accept as many jobs per change as the API allows.
 const _: () = assert!(CHANGED_MAX <= JOBS_CHANGED_MAX);
 
+/// Time that a retry spends on ending the pauses and backoffs of providers.
+const PROVIDER_RETRY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
+
 /// Result of a change so far.
 #[derive(Default)]
 pub(crate) struct ChangeTally {
@@ -94,6 +97,11 @@ impl RequestHandler {
         };
         if to.is_some() || (recipient.is_some() && !change.can_edit) {
             self.check_selection(change, jobs).await?;
+        }
+        if action == QueueAction::Retry && !jobs.is_empty() {
+            // The jobs of the other shards are retried even if one is unavailable.
+            let retried = mailrook_sender::retry_providers(&*self.tables);
+            let _ = tokio::time::timeout(PROVIDER_RETRY_TIMEOUT, retried).await;
         }
         let tally = self.change_all(change, jobs).await;
         let is_all_denied =

@@ -10,7 +10,7 @@ use mailrook_health::{
     refused_ldap_users, repair_problem, stalled_maintenance,
 };
 use mailrook_hooks::HookStatus;
-use mailrook_sender::{BackendTransport, RelayDenial};
+use mailrook_sender::{BackendTransport, PausedProvider, RelayDenial};
 use mailrook_sendmail::SpoolHealth;
 use mailrook_sieve_delivery::SharedScriptFailure;
 use mailrook_supervisor::job_statuses;
@@ -24,6 +24,9 @@ use crate::{
 /// Time for which the status reports a dropped log line.
 const DROPPED_LINES_REPORTED_FOR: Duration = Duration::from_secs(3_600);
 
+/// Maximum number of paused providers in a node's status.
+const PAUSES_REPORTED_MAX: usize = 20;
+
 impl RunningServer {
     /// Like [`RunningServer::local_status`], but first clears the recorded failure of a Sieve
     /// script that has since been changed, checks the login settings against the directory, and
@@ -31,6 +34,9 @@ impl RunningServer {
     pub(in crate::server) async fn refreshed_local_status(&self) -> ServerStatus {
         if let Some(sieve) = &self.sieve_delivery {
             sieve.forget_outdated_failure().await;
+        }
+        if let Some(shaper) = &self.traffic_shaper {
+            shaper.refresh_paused().await;
         }
         if let Some(store) = self.local_node() {
             let settings = LoginSettings::of(&self.config.read());
@@ -96,6 +102,15 @@ impl RunningServer {
         let denials = transport.flat_map(BackendTransport::relay_denials);
         let denials = denials.filter(|denial| self.acceptors.backends.is_watched(&denial.backend));
         problems.extend(denials.map(|denial| relay_denied(host, &denial)));
+        let paused = self
+            .traffic_shaper
+            .iter()
+            .flat_map(|shaper| shaper.paused());
+        problems.extend(
+            paused
+                .take(PAUSES_REPORTED_MAX)
+                .map(|provider| throttled(host, &provider)),
+        );
         let spool = self.config.read().local.spool.clone();
         problems.extend(spool_problems(host, &spool, &self.spool_health.read()));
         problems.extend(self.unusable_files.read().clone());
@@ -173,6 +188,21 @@ fn failing_filter(host: &Domain, status: &HookStatus) -> Option<Finding> {
     };
     let finding = Finding::new(Severity::Warning, "node", host, found);
     Some(finding.with_advice(advice).in_subsystem(Subsystem::Filter))
+}
+
+fn throttled(host: &Domain, provider: &PausedProvider) -> Finding {
+    let PausedProvider { name, reply, .. } = provider;
+    let source = provider
+        .source
+        .map_or_else(|| host.to_string(), |ip| ip.to_string());
+    let found = format!("{name} is throttling mail from {source}, so delivery is paused: {reply}");
+    let advice = format!(
+        "One message probes it after {}, and delivery then resumes slowly. If this recurs, set a \
+         rate in [[outgoing.route]], and look for bulk senders with `mailrook queue summary`.",
+        provider.probe_at.rfc3339()
+    );
+    let finding = Finding::new(Severity::Warning, "node", host, found);
+    finding.with_advice(advice).in_subsystem(Subsystem::Queue)
 }
 
 fn relay_denied(host: &Domain, denial: &RelayDenial) -> Finding {

@@ -9,8 +9,9 @@ use mailrook_config::Config;
 use mailrook_dns::Resolve;
 use mailrook_routing::mta_sts::{HttpsPolicyFetcher, MtaStsPolicyCache};
 use mailrook_sender::{
-    BackendTransport, LocalTransport, QueueRunner, QueueRunnerHandle, RoutingTransport,
-    SmtpTransport, SmtpTransportDependencies, SrsRewriter, TlsReportCollector,
+    BackendTransport, LocalTransport, MtaStsPolicyTable, QueueRunner, QueueRunnerHandle,
+    RoutingTransport, SmtpTransport, SmtpTransportDependencies, SrsRewriter, TlsReportCollector,
+    TrafficShaper,
 };
 use mailrook_sieve_delivery::{SieveDelivery, SieveDependencies};
 use mailrook_sieve_store::SieveStore;
@@ -30,6 +31,7 @@ pub struct OutgoingMail {
     reports: Option<TlsReportCounter>,
     sieve: Arc<SieveDelivery>,
     backends: BackendTransport,
+    shaper: Arc<TrafficShaper>,
 }
 
 /// Counts the results of TLS connections to remote hosts.
@@ -68,7 +70,7 @@ impl OutgoingMail {
         let sieve = Arc::new(sieve_delivery(config, client));
         let local = local.with_sieve(Arc::clone(&sieve));
         let remote = match config.outgoing.send {
-            true => Some(remote(config, resolver, counted)?),
+            true => Some(remote(config, client, resolver, counted)?),
             false => None,
         };
         let hostname = config.hostname.clone();
@@ -83,6 +85,11 @@ impl OutgoingMail {
         }
         let mut settings = settings::sender(config)?;
         settings.tracer = tracer;
+        let shaper = Arc::new(TrafficShaper::new(
+            Arc::clone(&store) as _,
+            settings.unreachable_retry_delay,
+        ));
+        settings.shaper = Some(Arc::clone(&shaper));
         settings.return_paths = Some(mailrook_sender::ReturnPaths::new(
             Arc::clone(&directory) as _,
             Arc::clone(&store) as _,
@@ -106,6 +113,7 @@ impl OutgoingMail {
             reports,
             sieve,
             backends,
+            shaper,
         })
     }
 
@@ -137,6 +145,11 @@ impl OutgoingMail {
     /// Transport to external back ends, for health reporting.
     pub fn backends(&self) -> BackendTransport {
         self.backends.clone()
+    }
+
+    /// Rates and pauses, for health reporting.
+    pub fn shaper(&self) -> Arc<TrafficShaper> {
+        Arc::clone(&self.shaper)
     }
 
     /// Handle of the queue runner, for locally submitted mail and metrics.
@@ -212,6 +225,7 @@ impl TlsReportCounter {
 
 fn remote(
     config: &Config,
+    client: &StoreClient,
     resolver: Arc<dyn Resolve>,
     reports: Option<Arc<TlsReportCollector>>,
 ) -> Result<SmtpTransport, String> {
@@ -221,10 +235,10 @@ fn remote(
         true => {
             let fetcher = HttpsPolicyFetcher::new(Arc::clone(&resolver), Arc::clone(&roots));
             let fetcher = fetcher.map_err(|error| error.to_string())?;
-            Some(MtaStsPolicyCache::new(
-                Arc::clone(&resolver),
-                Arc::new(fetcher),
-            ))
+            Some(
+                MtaStsPolicyCache::new(Arc::clone(&resolver), Arc::new(fetcher))
+                    .with_store(Arc::new(MtaStsPolicyTable(Arc::new(client.clone())))),
+            )
         }
         false => None,
     };

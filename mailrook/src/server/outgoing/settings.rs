@@ -38,12 +38,20 @@ pub fn remote(config: &Config) -> Result<SmtpTransportSettings, String> {
     settings.finding.ipv6 = outgoing.ipv6;
     settings.outgoing = outgoing.clone();
     settings.routes = routes(&outgoing.route)?;
+    for (index, configured) in outgoing.route.iter().enumerate() {
+        if configured.sender.is_some() {
+            settings.sender_routes.insert(index, route(configured)?);
+        }
+    }
     Ok(settings)
 }
 
 fn routes(list: &[mailrook_config::MailRouteConfig]) -> Result<MailRouteTable<SmtpRoute>, String> {
     let mut table = MailRouteTable::default();
     for configured in list {
+        if configured.sender.is_some() || !configured.sets_next_hop() {
+            continue;
+        }
         let route = route(configured)?;
         match &configured.domain {
             MailRouteDomain::Exactly(name) => _ = table.domains.insert(name.clone(), route),

@@ -11,6 +11,6 @@ pub use policy::{
 };
 pub use policy_cache::{
     DOMAINS_MAX, FETCH_RETRY_DELAY, MtaStsError, MtaStsLookupResult, MtaStsPolicyCache,
-    REFRESH_INTERVAL, mta_sts_status,
+    MtaStsPolicyStore, REFRESH_INTERVAL, StoredPolicy, mta_sts_status,
 };
 pub use record::{MtaStsRecord, TEXT_BYTES_MAX};

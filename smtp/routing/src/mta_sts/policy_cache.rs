@@ -8,6 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures::future::BoxFuture;
 use mailrook_dns::{
     DnsName,
     https::HttpsError,
@@ -54,6 +55,25 @@ pub struct MtaStsLookupResult {
     pub error: Option<MtaStsError>,
 }
 
+/// Store through which policies outlive a process and reach other nodes.
+pub trait MtaStsPolicyStore: Send + Sync {
+    /// Returns a domain's policy; `None` if there is none, or the store is unavailable.
+    fn load<'a>(&'a self, domain: &'a DnsName) -> BoxFuture<'a, Option<StoredPolicy>>;
+
+    /// Replaces a domain's policy. Returns false if the store is unavailable.
+    fn save<'a>(&'a self, domain: &'a DnsName, stored: StoredPolicy) -> BoxFuture<'a, bool>;
+}
+
+/// Policy in an [`MtaStsPolicyStore`].
+pub struct StoredPolicy {
+    /// ID from the TXT record.
+    pub id: Box<str>,
+    /// The policy.
+    pub policy: Arc<MtaStsPolicy>,
+    /// Time since it was fetched.
+    pub age: Duration,
+}
+
 struct CachedPolicy {
     id: Box<str>,
     policy: Arc<MtaStsPolicy>,
@@ -64,7 +84,29 @@ struct CachedPolicy {
 #[derive(Default)]
 struct DomainEntry {
     cached: Option<CachedPolicy>,
+    /// Time from which to save the cached policy, if the store lacks it.
+    save_at: Option<Instant>,
     last_failure: Option<(Instant, Box<str>, MtaStsError)>,
+}
+
+impl DomainEntry {
+    /// Replaces the cached policy, unless it was fetched later.
+    fn adopt(&mut self, StoredPolicy { id, policy, age }: StoredPolicy, now: Instant) {
+        let fetched_at = now.checked_sub(age).unwrap_or(now);
+        if self
+            .cached
+            .as_ref()
+            .is_none_or(|own| own.fetched_at < fetched_at)
+        {
+            let until = now + policy.max_age.saturating_sub(age);
+            self.cached = Some(CachedPolicy {
+                id,
+                policy,
+                fetched_at,
+                until,
+            });
+        }
+    }
 }
 
 struct CacheSlot {
@@ -76,6 +118,7 @@ struct CacheSlot {
 pub struct MtaStsPolicyCache {
     resolver: Arc<dyn Resolve>,
     fetcher: Arc<dyn MtaStsPolicyFetcher>,
+    store: Option<Arc<dyn MtaStsPolicyStore>>,
     domains: Mutex<HashMap<DnsName, CacheSlot>>,
 }
 
@@ -101,8 +144,16 @@ impl MtaStsPolicyCache {
         MtaStsPolicyCache {
             resolver,
             fetcher,
+            store: None,
             domains: Mutex::default(),
         }
+    }
+
+    /// Shares the policies through a store.
+    #[must_use]
+    pub fn with_store(mut self, store: Arc<dyn MtaStsPolicyStore>) -> MtaStsPolicyCache {
+        self.store = Some(store);
+        self
     }
 
     /// Returns the domain's policy, refetching it daily or when its TXT record has a new ID.
@@ -111,18 +162,22 @@ impl MtaStsPolicyCache {
     }
 
     async fn look_up_policy_at(&self, domain: &DnsName, now: Instant) -> MtaStsLookupResult {
-        let announced = match domain.with_prefix("_mta-sts") {
-            Ok(name) => match self.resolver.lookup(&name, QueryType::Txt).await {
-                Ok(answer) => Ok(MtaStsRecord::from_txt_records(answer.txt_records())),
-                Err(error) if error.is_not_found() => Ok(None),
-                Err(error) => Err(MtaStsError::Lookup(error)),
-            },
-            Err(_) => return MtaStsLookupResult::default(),
+        let Ok(name) = domain.with_prefix("_mta-sts") else {
+            return MtaStsLookupResult::default();
+        };
+        // The store is asked even if there is no record, which an attacker may have suppressed.
+        let stored = async { self.store.as_ref()?.load(domain).await };
+        let (answer, stored) =
+            futures::future::join(self.resolver.lookup(&name, QueryType::Txt), stored).await;
+        let announced = match answer {
+            Ok(answer) => Ok(MtaStsRecord::from_txt_records(answer.txt_records())),
+            Err(error) if error.is_not_found() => Ok(None),
+            Err(error) => Err(MtaStsError::Lookup(error)),
         };
         let id = match &announced {
             Ok(Some(record)) => Some(&*record.id),
             // Most domains have no policy, and get no entry.
-            Ok(None) | Err(_) if !self.domains.lock().contains_key(domain) => {
+            Ok(None) | Err(_) if stored.is_none() && !self.domains.lock().contains_key(domain) => {
                 return MtaStsLookupResult {
                     policy: None,
                     error: announced.err(),
@@ -133,17 +188,35 @@ impl MtaStsPolicyCache {
         let entry = self.entry(domain, now);
         // Concurrent callers wait for the same fetch.
         let mut entry = entry.lock().await;
+        if let Some(stored) = stored {
+            entry.adopt(stored, now);
+        }
         entry.cached.take_if(|cached| cached.until <= now);
         let fault = match id {
             Some(id) => self.refresh(&mut entry, domain, id, now).await,
             None => announced.err(),
         };
+        self.save(&mut entry, domain, now).await;
         MtaStsLookupResult {
             policy: entry
                 .cached
                 .as_ref()
                 .map(|cached| Arc::clone(&cached.policy)),
             error: fault,
+        }
+    }
+
+    async fn save(&self, entry: &mut DomainEntry, domain: &DnsName, now: Instant) {
+        if let (Some(store), Some(cached)) = (&self.store, &entry.cached)
+            && entry.save_at.is_some_and(|at| at <= now)
+        {
+            let stored = StoredPolicy {
+                id: cached.id.clone(),
+                policy: Arc::clone(&cached.policy),
+                age: now.saturating_duration_since(cached.fetched_at),
+            };
+            let is_saved = store.save(domain, stored).await;
+            entry.save_at = (!is_saved).then_some(now + FETCH_RETRY_DELAY);
         }
     }
 
@@ -173,6 +246,7 @@ impl MtaStsPolicyCache {
         match policy {
             Ok(policy) => {
                 entry.last_failure = None;
+                entry.save_at = Some(now);
                 entry.cached = Some(CachedPolicy {
                     id: id.into(),
                     fetched_at: now,

@@ -7,6 +7,7 @@ mod holds;
 mod limits;
 mod monitor;
 mod relays;
+mod senders;
 mod suspension;
 
 use std::{
@@ -33,8 +34,12 @@ pub use holds::{
 pub use limits::{LimitIndex, LimitOverrides, SendingLimit};
 use relays::RelayIndex;
 pub use relays::{RelayCredentials, RelayTls, RelayedSender, SenderRelay};
+pub(crate) use senders::causing_account;
 
-use crate::{HourlyCounters, MailTransport, transport::has_local_target};
+use crate::{
+    HourlyCounters, MailTransport, OutboundRoute, outbound_route::RouteSelector,
+    transport::has_local_target,
+};
 
 /// Holds, hold thresholds and relay hosts, as a queue runner applies them.
 pub struct SenderPolicies {
@@ -59,8 +64,8 @@ pub(crate) enum Disposition {
     Hold(AccountId),
     /// Defer the job for this reason, because its sender may not send at present.
     Defer(&'static str),
-    /// Send the job, through the sender's relay host if there is one.
-    Send(Option<Arc<SenderRelay>>),
+    /// Send the job, on this route unless it is the default one.
+    Send(Option<Arc<OutboundRoute>>),
 }
 
 impl SenderPolicies {
@@ -94,6 +99,7 @@ impl SenderPolicies {
         &self,
         job: &ClaimedDeliveryJob,
         transport: &dyn MailTransport,
+        routes: &RouteSelector,
     ) -> Result<Disposition, StoreError> {
         if let Some(reason) = suspension::reason_to_defer(&*self.directory, job).await? {
             return Ok(Disposition::Defer(reason));
@@ -107,8 +113,14 @@ impl SenderPolicies {
             _ => {
                 let relays = self.relays.get(&*self.directory).await?;
                 self.has_relays.store(!relays.is_empty(), Ordering::Relaxed);
-                let relay = relays.find(&*self.directory, &job.envelope).await?;
-                Disposition::Send(relay.filter(|_| transport.allows_sender_relay(&job.destination)))
+                let senders = match relays.is_empty() && !routes.depends_on_sender() {
+                    true => Vec::new(),
+                    false => senders::find(&*self.directory, &relays, &job.envelope).await?,
+                };
+                let allows_relay =
+                    !senders.is_empty() && transport.allows_sender_relay(&job.destination);
+                let route = routes.select(&job.destination, &senders, allows_relay);
+                Disposition::Send((route != OutboundRoute::default()).then(|| Arc::new(route)))
             }
         };
         if disposition != direct && self.directory.has_domain(&job.destination).await? {

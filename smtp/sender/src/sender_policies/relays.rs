@@ -6,13 +6,10 @@ use mailrook_dns::DnsName;
 use mailrook_routing::route::{MailRoute, MailRouteTarget, MailRouteTls};
 use mailrook_smtp_proto::client::SmtpCredentials;
 use mailrook_store_api::{
-    AccountDirectory, StoreError,
     meta::{PolicyKey, PolicyKind, PolicySubject},
     policies::{Policy, Stored},
-    shard::QueuedEnvelope,
-    subaddress_owner,
 };
-use mailrook_types::{AccountId, Address, Domain, LocalPart, ReversePath};
+use mailrook_types::{AccountId, Address, Domain, LocalPart};
 use serde::{Deserialize, Serialize};
 
 use crate::SmtpRoute;
@@ -182,40 +179,7 @@ impl RelayIndex {
         self.0.is_empty()
     }
 
-    /// Finds the relay host of the envelope sender, of that address without its `+detail`, of the
-    /// account, or of the envelope sender's domain, in this order. A sender in an alias domain, such
-    /// as the old name of a renamed one, also has the relay hosts of the primary domain.
-    pub(super) async fn find(
-        &self,
-        directory: &dyn AccountDirectory,
-        envelope: &QueuedEnvelope,
-    ) -> Result<Option<Arc<SenderRelay>>, StoreError> {
-        if self.is_empty() {
-            return Ok(None);
-        }
-        let (mut locals, mut domains) = (Vec::new(), Vec::new());
-        if let ReversePath::Address(sender) = &envelope.reverse_path {
-            let sender = sender.to_lowercase();
-            let owner = subaddress_owner(directory, &sender).await?;
-            let Address { local, domain } = sender;
-            // A remote sender has no owner here.
-            let user = local.split_subaddress('+').map(|(user, _)| user);
-            let user = owner.map(|owner| owner.local).or(user);
-            locals = [local].into_iter().chain(user).collect();
-            let primary = directory.canonical_domain(&domain).await?;
-            domains = vec![domain, primary];
-            domains.dedup();
-        }
-        let mut candidates = Vec::new();
-        for local in &locals {
-            for domain in &domains {
-                let (local, domain) = (local.clone(), domain.clone());
-                candidates.push(RelayedSender::Address(Address { local, domain }));
-            }
-        }
-        candidates.extend(envelope.account.map(RelayedSender::Account));
-        candidates.extend(domains.into_iter().map(RelayedSender::Domain));
-        let found = candidates.iter().find_map(|sender| self.0.get(sender));
-        Ok(found.cloned())
+    pub(super) fn get(&self, sender: &RelayedSender) -> Option<Arc<SenderRelay>> {
+        self.0.get(sender).cloned()
     }
 }

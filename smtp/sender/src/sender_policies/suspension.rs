@@ -79,7 +79,7 @@ fn signing_domains(envelope: &QueuedEnvelope) -> Vec<Domain> {
 }
 
 /// Returns the address that redirected a message after its delivery.
-fn forwarder(envelope: &QueuedEnvelope) -> Option<Address> {
+pub(super) fn forwarder(envelope: &QueuedEnvelope) -> Option<Address> {
     let first = mailrook_mime::parse_header_fields(&envelope.prefix).next();
     let field = first.filter(|field| field.has_name("Delivered-To"))?;
     Address::parse_lenient(str::from_utf8(field.value.trim_ascii()).ok()?).ok()

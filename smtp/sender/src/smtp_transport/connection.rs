@@ -14,7 +14,9 @@ use super::{
     dial::{HostConnection, dial_hosts},
     host_failure::NoUsableHost,
 };
-use crate::{AttemptResults, DeliveryAttempt, TransportConnection, UnreachableDestination};
+use crate::{
+    AttemptResults, DeliveryAttempt, TransportConnection, UnreachableDestination, shaping::replies,
+};
 
 /// Number of header octets searched for `TLS-Required` (RFC 8689 §3).
 const HEADER_LEN_MAX: usize = 64 << 10;
@@ -65,14 +67,21 @@ impl SmtpTransportConnection {
     }
 
     async fn deliver(&mut self, attempt: &DeliveryAttempt) -> AttemptResults {
-        let mut session = match self.session_for(attempt).await {
-            Ok(session) => session,
-            Err(error) => {
-                return AttemptResults::all(attempt.job.recipients.len(), &error.to_result());
+        let (session, sent) = loop {
+            let mut session = match self.session_for(attempt).await {
+                Ok(session) => session,
+                Err(error) => {
+                    return AttemptResults::all(attempt.job.recipients.len(), &error.to_result());
+                }
+            };
+            let sent = session.send(attempt).await;
+            if !(sent.is_session_spent && sent.can_try_other_host && session.messages > 1) {
+                break (session, sent);
             }
+            // The next session is a new one, so this happens at most once.
+            session.close().await;
         };
-        let is_fresh = session.messages == 0;
-        let sent = session.send(attempt).await;
+        let is_fresh = session.messages == 1;
         // A connection that was closed while idle says nothing about the host. In any other case,
         // try the next host, because this one may be busy.
         let next = match is_fresh || session.smtp.is_open() {
@@ -80,7 +89,9 @@ impl SmtpTransportConnection {
             false => 0,
         };
         let is_last = next >= self.destination.lookup.hosts.len();
-        if !sent.can_try_other_host || is_last {
+        // A provider's hosts share its limits.
+        let is_throttled = replies::find_throttling(&sent.results).is_some();
+        if !sent.can_try_other_host || is_last || is_throttled {
             self.session = Some(session);
             return sent.results;
         }
@@ -155,7 +166,11 @@ impl TransportConnection for SmtpTransportConnection {
 
     fn is_open(&self) -> bool {
         match (&self.session, &self.tls_unavailable) {
-            (Some(session), _) => session.smtp.is_open(),
+            (Some(session), _) => {
+                let limit = self.destination.outbound.messages_per_session;
+                session.smtp.is_open()
+                    && limit.is_none_or(|limit| u64::from(session.messages) < limit)
+            }
             (None, Some((_, until))) => Instant::now() < *until,
             (None, None) => false,
         }

@@ -17,7 +17,7 @@ use super::{
     SmtpRoute, SmtpTransportDependencies, TlsReportCollector,
     tls_counter::{self, TlsResultCounter},
 };
-use crate::{DeliveryDiagnostic, UnreachableDestination};
+use crate::{DeliveryDiagnostic, OutboundRoute, UnreachableDestination};
 
 /// TLS decision for one host.
 pub(super) struct HostTlsDecision<'a> {
@@ -32,6 +32,7 @@ pub(super) struct HostTlsDecision<'a> {
 pub(super) struct ResolvedDestination {
     pub(super) lookup: MailDestination,
     pub(super) route: Option<SmtpRoute>,
+    pub(super) outbound: OutboundRoute,
     sts: MtaStsLookupResult,
 }
 
@@ -40,14 +41,13 @@ impl ResolvedDestination {
     pub(super) async fn resolve(
         dependencies: &SmtpTransportDependencies,
         domain: &Domain,
+        outbound: &OutboundRoute,
     ) -> Result<ResolvedDestination, UnreachableDestination> {
-        let routes = &dependencies.settings.routes;
-        let route = match DnsName::parse(domain.as_str()) {
-            Ok(name) => routes.find(&name),
-            // An address literal does not bypass the relay host.
-            Err(_) => routes.default.as_ref(),
-        };
-        ResolvedDestination::resolve_by(dependencies, domain, route).await
+        let next_hop = dependencies.settings.next_hop(domain, outbound)?;
+        let mut found =
+            ResolvedDestination::resolve_by(dependencies, domain, next_hop.as_ref()).await?;
+        found.outbound.clone_from(outbound);
+        Ok(found)
     }
 
     /// Like [`Self::resolve`], but uses the given route instead of the configured routes.
@@ -73,6 +73,7 @@ impl ResolvedDestination {
         let found = ResolvedDestination {
             lookup: destination,
             route: route.cloned(),
+            outbound: OutboundRoute::default(),
             sts,
         };
         if let (Some(fault), Some((reports, domain))) =

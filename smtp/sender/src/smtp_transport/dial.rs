@@ -21,7 +21,7 @@ use tokio::{
 };
 
 use super::{
-    SmtpTransportDependencies, SmtpTransportSettings,
+    SmtpTransportDependencies,
     destination::{HostTlsDecision, ResolvedDestination},
     host_failure::{HostFailure, HostFailures, NoUsableHost},
     settings::{
@@ -222,11 +222,12 @@ impl AddressDialer<'_> {
         need: &TlsRequirement,
         secured: &Arc<PolicyTlsHandshake>,
     ) -> Result<SmtpConnection, HostFailure> {
+        let helo = self.destination.outbound.helo.as_ref();
         let mut config = SmtpClientConfig {
             starttls: starttls_policy(need),
             ..SmtpClientConfig::new(
                 RemoteProtocol::Smtp,
-                self.dependencies.settings.hostname.clone(),
+                helo.unwrap_or(&self.dependencies.settings.hostname).clone(),
             )
         };
         if let Some(route) = &self.destination.route {
@@ -272,7 +273,10 @@ impl AddressDialer<'_> {
     }
 
     async fn connect(&self) -> Result<TcpStream, HostFailure> {
-        let connecting = connect(&self.dependencies.settings, self.address);
+        let source = (self.destination.outbound.source_addresses.iter().copied())
+            .find(|source| source.is_ipv4() == self.address.is_ipv4())
+            .or_else(|| self.dependencies.settings.source(&self.address.ip()));
+        let connecting = connect(source, self.address);
         let stream = match timeout(self.connect_timeout, connecting).await {
             Ok(connected) => connected.map_err(HostFailure::Unreachable)?,
             Err(_elapsed) => {
@@ -294,13 +298,15 @@ impl AddressDialer<'_> {
     }
 }
 
-async fn connect(settings: &SmtpTransportSettings, address: SocketAddr) -> io::Result<TcpStream> {
+async fn connect(source: Option<IpAddr>, address: SocketAddr) -> io::Result<TcpStream> {
     let socket = match address.ip() {
         IpAddr::V4(_) => TcpSocket::new_v4()?,
         IpAddr::V6(_) => TcpSocket::new_v6()?,
     };
-    if let Some(source) = settings.source(&address.ip()) {
-        socket.bind(SocketAddr::new(source, 0))?;
+    if let Some(source) = source {
+        socket.bind(SocketAddr::new(source, 0)).map_err(|error| {
+            io::Error::new(error.kind(), format!("source address {source}: {error}"))
+        })?;
     }
     let stream = socket.connect(address).await?;
     // Commands are already pipelined (RFC 2920), so disable Nagle's algorithm.

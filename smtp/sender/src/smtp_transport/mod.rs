@@ -3,6 +3,8 @@
 //! sends the messages ([`SmtpConnection`]).
 //!
 //! - `destination`: the hosts, and their TLS policies (`mailrook_routing`).
+//! - `provider`: groups destinations for traffic shaping.
+//! - `policy_table`: shares MTA-STS policies between nodes.
 //! - `dial`: the connection to one host.
 //! - `tls_handshake`: the TLS handshake.
 //! - `connection`: sends messages sequentially, each over a connection with suitable TLS.
@@ -16,6 +18,8 @@ mod connection;
 mod destination;
 mod dial;
 mod host_failure;
+mod policy_table;
+mod provider;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -35,12 +39,13 @@ use mailrook_routing::{
 use mailrook_types::Domain;
 use rustls::RootCertStore;
 
+pub use policy_table::MtaStsPolicyTable;
 pub use settings::{RouteLogin, SmtpRoute, SmtpTransportSettings};
 pub use tls_reports::TlsReportCollector;
 
 use crate::{
-    DeliveryDiagnostic, MailTransport, SenderRelay, SmtpConnection, TransportConnection,
-    UnreachableDestination,
+    DeliveryDiagnostic, MailTransport, NextHop, OutboundRoute, Provider, SmtpConnection,
+    TransportConnection, UnreachableDestination,
 };
 use connection::SmtpTransportConnection;
 pub(crate) use connection::message_tls;
@@ -126,8 +131,8 @@ impl MailTransport for SmtpTransport {
         destination: &'a Domain,
     ) -> BoxFuture<'a, Result<Box<dyn TransportConnection>, UnreachableDestination>> {
         async move {
-            let hosts = ResolvedDestination::resolve(&self.dependencies, destination).await?;
-            self.connect(hosts).await
+            self.open_route(destination, &OutboundRoute::default())
+                .await
         }
         .boxed()
     }
@@ -139,27 +144,34 @@ impl MailTransport for SmtpTransport {
         !DnsName::parse(destination.as_str()).is_ok_and(|name| routes.find_named(&name).is_some())
     }
 
-    fn open_relay<'a>(
+    fn open_route<'a>(
         &'a self,
         destination: &'a Domain,
-        relay: &'a SenderRelay,
+        route: &'a OutboundRoute,
     ) -> BoxFuture<'a, Result<Box<dyn TransportConnection>, UnreachableDestination>> {
         let connected = async move {
-            let route = relay.to_route().ok_or_else(|| {
-                let reason = format!("{} is not a valid relay host", relay.host);
-                UnreachableDestination::Temporary(DeliveryDiagnostic::local("4.3.5", reason))
-            })?;
-            let hosts =
-                ResolvedDestination::resolve_by(&self.dependencies, destination, Some(&route));
+            let hosts = ResolvedDestination::resolve(&self.dependencies, destination, route);
             self.connect(hosts.await?).await
         };
+        let is_relayed = matches!(route.next_hop, NextHop::Relay(_));
         // The administrator can correct the relay host, so the mail waits.
-        let deferring = connected.map_err(|unreachable| match unreachable {
+        let deferring = connected.map_err(move |unreachable| match unreachable {
             UnreachableDestination::Temporary(status)
-            | UnreachableDestination::Permanent(status) => {
+            | UnreachableDestination::Permanent(status)
+                if is_relayed =>
+            {
                 UnreachableDestination::Temporary(status.as_temporary())
             }
+            other => other,
         });
         deferring.boxed()
+    }
+
+    fn provider<'a>(
+        &'a self,
+        destination: &'a Domain,
+        route: &'a OutboundRoute,
+    ) -> BoxFuture<'a, Option<Provider>> {
+        provider::find_provider(&self.dependencies, destination, route).boxed()
     }
 }

@@ -1,11 +1,18 @@
 //! Settings of the SMTP transport, and its limits.
 
-use std::{collections::HashSet, net::IpAddr, path::PathBuf, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    net::IpAddr,
+    path::PathBuf,
+    time::Duration,
+};
 
 use mailrook_config::OutgoingConfig;
 use mailrook_routing::route::{MailRoute, MailRouteSettings, MailRouteTable};
 use mailrook_smtp_proto::client::SmtpCredentials;
 use mailrook_types::Domain;
+
+use crate::{DeliveryDiagnostic, NextHop, OutboundRoute, UnreachableDestination};
 
 /// TCP connect timeout. A reachable host responds within seconds, even over a satellite link;
 /// Postfix waits 30 seconds.
@@ -33,6 +40,8 @@ pub struct SmtpTransportSettings {
     pub hostname: Domain,
     /// Routes that override DNS.
     pub routes: MailRouteTable<SmtpRoute>,
+    /// Next hops of the routes that name a sender, by index in `outgoing.route`.
+    pub sender_routes: HashMap<usize, SmtpRoute>,
     /// This cluster's own names, and the usable address families.
     pub finding: MailRouteSettings,
     /// Table `[outgoing]`.
@@ -90,7 +99,30 @@ impl SmtpTransportSettings {
             },
             hostname,
             routes: MailRouteTable::default(),
+            sender_routes: HashMap::new(),
             outgoing: OutgoingConfig::default(),
+        }
+    }
+
+    /// Returns the next hop of a route; `None` for the destination's MX hosts.
+    pub(super) fn next_hop(
+        &self,
+        destination: &Domain,
+        route: &OutboundRoute,
+    ) -> Result<Option<SmtpRoute>, UnreachableDestination> {
+        match &route.next_hop {
+            NextHop::ByDestination => {
+                Ok(match mailrook_dns::DnsName::parse(destination.as_str()) {
+                    Ok(name) => self.routes.find(&name).cloned(),
+                    // An address literal does not bypass the relay host.
+                    Err(_) => self.routes.default.clone(),
+                })
+            }
+            NextHop::BySender(index) => Ok(self.sender_routes.get(index).cloned()),
+            NextHop::Relay(relay) => relay.to_route().map(Some).ok_or_else(|| {
+                let reason = format!("{} is not a valid relay host", relay.host);
+                UnreachableDestination::Temporary(DeliveryDiagnostic::local("4.3.5", reason))
+            }),
         }
     }
 

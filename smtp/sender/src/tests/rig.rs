@@ -23,16 +23,16 @@ use tokio::{
 };
 
 use crate::{
-    AttemptResults, DeliveryAttempt, DeliveryDiagnostic, DeliveryResult, MailTransport,
-    QueueRunner, QueueRunnerSettings, SenderRelay, TransportConnection, UnreachableDestination,
+    AttemptResults, DeliveryAttempt, DeliveryDiagnostic, DeliveryResult, MailTransport, NextHop,
+    OutboundRoute, QueueRunner, QueueRunnerSettings, TransportConnection, UnreachableDestination,
     testing::{envelope, recipient, settings},
 };
 
-pub(super) const SHARD: ShardId = ShardId(1);
+pub(crate) const SHARD: ShardId = ShardId(1);
 
 /// Behaviour of a destination.
 #[derive(Clone)]
-pub(super) enum RemoteBehaviour {
+pub(crate) enum RemoteBehaviour {
     Accepts,
     Refuses,
     Defers,
@@ -45,24 +45,24 @@ pub(super) enum RemoteBehaviour {
 }
 
 #[derive(Default)]
-pub(super) struct ScriptedRemotes {
+pub(crate) struct ScriptedRemotes {
     behaviours: Mutex<HashMap<String, RemoteBehaviour>>,
     /// Delivered messages: recipient and bytes.
-    pub(super) delivered: Mutex<Vec<(String, Vec<u8>)>>,
+    pub(crate) delivered: Mutex<Vec<(String, Vec<u8>)>>,
     /// Disconnects this store after the next delivery.
-    pub(super) disconnected_after_delivery: Mutex<Option<MemoryCluster>>,
+    pub(crate) disconnected_after_delivery: Mutex<Option<MemoryCluster>>,
     /// Leaves the next job unattempted, so that its claim is released.
-    pub(super) skips_next_job: AtomicBool,
-    pub(super) opened: AtomicUsize,
-    pub(super) lost: AtomicUsize,
+    pub(crate) skips_next_job: AtomicBool,
+    pub(crate) opened: AtomicUsize,
+    pub(crate) lost: AtomicUsize,
 }
 
 impl ScriptedRemotes {
-    pub(super) fn set_behaviour(&self, name: &str, behaviour: RemoteBehaviour) {
+    pub(crate) fn set_behaviour(&self, name: &str, behaviour: RemoteBehaviour) {
         self.behaviours.lock().insert(name.to_owned(), behaviour);
     }
 
-    pub(super) fn delivered(&self) -> Vec<String> {
+    pub(crate) fn delivered(&self) -> Vec<String> {
         self.delivered
             .lock()
             .iter()
@@ -71,7 +71,7 @@ impl ScriptedRemotes {
     }
 }
 
-pub(super) struct ScriptedTransport(pub(super) Arc<ScriptedRemotes>);
+pub(crate) struct ScriptedTransport(pub(super) Arc<ScriptedRemotes>);
 
 /// Connection with its behaviour, and the user who logged in at a relay host.
 struct ScriptedConnection(Arc<ScriptedRemotes>, RemoteBehaviour, Option<String>);
@@ -105,7 +105,10 @@ impl MailTransport for ScriptedTransport {
     }
 
     /// A relay host has the behaviour that is set for the name of its user.
-    fn open_relay<'a>(&'a self, _: &'a Domain, relay: &'a SenderRelay) -> BoxFuture<'a, Opened> {
+    fn open_route<'a>(&'a self, to: &'a Domain, route: &'a OutboundRoute) -> BoxFuture<'a, Opened> {
+        let NextHop::Relay(relay) = &route.next_hop else {
+            return self.open(to);
+        };
         let user = &relay.login.as_ref().expect("a login").user;
         async move { self.connect(user, Some(user.clone())) }.boxed()
     }
@@ -177,24 +180,24 @@ impl TransportConnection for ScriptedConnection {
     }
 }
 
-pub(super) struct Rig {
-    pub(super) store: MemoryCluster,
-    pub(super) remotes: Arc<ScriptedRemotes>,
+pub(crate) struct Rig {
+    pub(crate) store: MemoryCluster,
+    pub(crate) remotes: Arc<ScriptedRemotes>,
 }
 
 impl Rig {
-    pub(super) fn new() -> Rig {
+    pub(crate) fn new() -> Rig {
         Rig {
             store: MemoryCluster::new(),
             remotes: Arc::default(),
         }
     }
 
-    pub(super) fn runner(&self, client: u64) -> (QueueRunner, MemoryCluster) {
+    pub(crate) fn runner(&self, client: u64) -> (QueueRunner, MemoryCluster) {
         self.runner_with(client, settings())
     }
 
-    pub(super) fn runner_with(
+    pub(crate) fn runner_with(
         &self,
         client: u64,
         settings: QueueRunnerSettings,
@@ -210,7 +213,7 @@ impl Rig {
         (runner, store)
     }
 
-    pub(super) fn mail(&self, to: &[&str]) -> OutgoingMessage {
+    pub(crate) fn mail(&self, to: &[&str]) -> OutgoingMessage {
         let mut envelope = envelope();
         envelope.received = Timestamp::now();
         envelope.expires = Timestamp::now().saturating_add(Duration::from_secs(86_400));
@@ -227,16 +230,16 @@ impl Rig {
         }
     }
 
-    pub(super) async fn queue(&self, to: &[&str]) {
+    pub(crate) async fn queue(&self, to: &[&str]) {
         self.store.enqueue(self.mail(to), None, None).await.unwrap();
     }
 
-    pub(super) async fn summary(&self) -> QueueSummary {
+    pub(crate) async fn summary(&self) -> QueueSummary {
         self.store.summary(SHARD).await.unwrap()
     }
 
     /// Waits until the condition `holds`.
-    pub(super) async fn until(&self, what: &str, holds: impl AsyncFn() -> bool) {
+    pub(crate) async fn until(&self, what: &str, holds: impl AsyncFn() -> bool) {
         let wait = async {
             while !holds().await {
                 sleep(Duration::from_millis(10)).await;
@@ -247,7 +250,7 @@ impl Rig {
             .unwrap_or_else(|_| panic!("never: {what}"));
     }
 
-    pub(super) async fn until_empty(&self) {
+    pub(crate) async fn until_empty(&self) {
         self.until("the queue is empty", async || {
             self.summary().await.messages == 0
         })

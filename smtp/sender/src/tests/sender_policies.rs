@@ -429,3 +429,62 @@ async fn a_failing_route_does_not_delay_the_others() {
     let is_sent = async || site.delivered() == ["b@one.test as bob"];
     site.rig.until("the other login works", is_sent).await;
 }
+
+#[tokio::test]
+async fn replies_forwards_and_bounces_take_the_relay_host_of_the_account() {
+    let site = Site::new().await;
+    site.set_relay(RelayedSender::Domain(domain("example.test")), "gate")
+        .await;
+    let mut reply = site.rig.mail(&["reply@one.test"]);
+    reply.envelope.reverse_path = ReversePath::Null;
+    reply.envelope.origin = QueuedMessageOrigin::Automatic;
+    reply.envelope.custody.generated_by = Some(site.ann);
+    site.enqueue(reply).await;
+    let mut forward = site.mail(site.ann, "srs@other.test", &["forward@one.test"]);
+    forward.envelope.origin = QueuedMessageOrigin::Forward;
+    site.enqueue(forward).await;
+    site.rig
+        .remotes
+        .set_behaviour("two.test", RemoteBehaviour::Refuses);
+    site.enqueue(site.mail(site.ann, "bounce@one.test", &["nobody@two.test"]))
+        .await;
+    let _runner = site.runner(1);
+    site.rig.until_empty().await;
+    let expected = ["bounce", "forward", "reply"].map(|name| format!("{name}@one.test as gate"));
+    assert_eq!(site.delivered(), expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn personal_mail_overtakes_a_newsletter_to_a_slow_host() {
+    let site = Site::new().await;
+    let gate = Arc::new(Semaphore::new(0));
+    let slow = RemoteBehaviour::RepliesLate(Arc::clone(&gate));
+    site.rig.remotes.set_behaviour("one.test", slow);
+    for number in 0..120 {
+        site.send_as_ann(&[&format!("reader{number}@one.test")])
+            .await;
+    }
+    let runner = site.runner(1);
+    site.rig
+        .until("the newsletter begins", async || {
+            site.delivered().len() == 1
+        })
+        .await;
+    let mail = site.mail(site.bob, "bob@example.test", &["friend@one.test"]);
+    let (claim, asked) = (
+        runner.handle().claim_request_for(&mail),
+        tokio::time::Instant::now(),
+    );
+    let queued = site.rig.store.enqueue(mail, None, claim).await.unwrap();
+    assert!(
+        runner
+            .handle()
+            .accept_jobs(SHARD, queued.claimed.unwrap(), asked)
+    );
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    gate.add_permits(2);
+    site.rig
+        .until("two more are sent", async || site.delivered().len() == 3)
+        .await;
+    assert_eq!(site.delivered()[0], "friend@one.test");
+}

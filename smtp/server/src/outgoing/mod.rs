@@ -170,7 +170,9 @@ impl OutgoingQueue {
         }
         let job_count = mail.jobs.len() as u32;
         let OutgoingMailDependencies { queue, runner, .. } = &self.dependencies;
-        let wish = runner.as_ref().and_then(QueueRunnerHandle::claim_request);
+        let wish = runner
+            .as_ref()
+            .and_then(|runner| runner.claim_request_for(&mail));
         let (asked, message) = (Instant::now(), Arc::clone(&mail.message));
         let queued = queue.enqueue_transmission(mail, transmission, wish).await?;
         if let (Some(runner), Some(claimed)) = (runner, queued.claimed)

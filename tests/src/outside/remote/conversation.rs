@@ -155,6 +155,7 @@ impl<'a> Conversation<'a> {
         self.wire.say("354 go ahead");
         let text = self.text()?;
         if let Some(refusal) = self.scripted(Step::Dot) {
+            self.shared.book().refused += 1;
             self.stop(Step::Dot)?;
             self.wire.say(&refusal);
             return Ok(());

@@ -127,6 +127,7 @@ struct Book {
     holds: VecDeque<Waiting>,
     replies: Vec<Scripted>,
     arrivals: Vec<Arrival>,
+    refused: usize,
     connections: usize,
     connections_max: usize,
     /// Open connections by number.
@@ -228,6 +229,16 @@ impl Remote {
             reply: reply.to_owned(),
             times,
         });
+    }
+
+    /// Cancels the replies that [`Remote::answer`] has set.
+    pub fn clear_answers(&self) {
+        self.shared.book().replies.clear();
+    }
+
+    /// Number of messages that were transmitted in full, and then refused.
+    pub fn refused_count(&self) -> usize {
+        self.shared.book().refused
     }
 
     /// Accepted messages, in order.

@@ -10,6 +10,7 @@ mod front_end_lost;
 mod reports;
 mod shared_state;
 mod size_and_disk_limits;
+mod throttling;
 mod waiting;
 mod wrong_clock;
 

@@ -73,7 +73,10 @@ pub(super) async fn serve(
 ) {
     let says = Arc::new(Mutex::new(manners.says.clone()));
     let mut sessions = JoinSet::new();
-    while let Ok((stream, _)) = listener.accept().await {
+    while let Ok((stream, client)) = listener.accept().await {
+        if client.ip() != std::net::Ipv4Addr::LOCALHOST {
+            heard.lock().push(format!("{number} from {}", client.ip()));
+        }
         let session = Session {
             number,
             manners: manners.clone(),

@@ -4,6 +4,7 @@ mod backends;
 mod host;
 mod hosts;
 mod reports;
+mod routes;
 mod tls;
 
 use std::sync::Arc;

@@ -239,7 +239,7 @@ async fn a_senders_relay_host_gets_its_login_only_with_a_valid_certificate() {
     (world.dns).add_records("relay.test A 127.0.0.7\nother.test A 127.0.0.7");
     let transport = world.courier();
     let send_via = async |host: &str| {
-        let relay = SenderRelay {
+        let relay = crate::SenderRelay {
             host: domain(host),
             port: world.port,
             tls: crate::RelayTls::Verified,
@@ -248,7 +248,11 @@ async fn a_senders_relay_host_gets_its_login_only_with_a_valid_certificate() {
                 password: "s3cret".to_owned(),
             }),
         };
-        let opened = transport.open_relay(&domain("remote.test"), &relay).await;
+        let route = OutboundRoute {
+            next_hop: NextHop::Relay(Arc::new(relay)),
+            ..OutboundRoute::default()
+        };
+        let opened = transport.open_route(&domain("remote.test"), &route).await;
         send(
             &mut opened.unwrap(),
             "x\r\n",
