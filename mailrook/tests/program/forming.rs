@@ -1,6 +1,9 @@
 //! Founding and joining: what is refused, what waits, and what can be repeated.
 
-use std::fs;
+use std::{
+    fs,
+    os::unix::fs::{MetadataExt, chown},
+};
 
 use crate::{
     by_hand::{Machines, Node, until},
@@ -117,4 +120,24 @@ fn repeated_start_script_founds_no_second_cluster() {
     assert!(said.contains("the token is for cluster"), "{said}");
     nodes[1].serve();
     until_status_says(&nodes[0], foreign["cluster"].as_str().unwrap());
+}
+
+#[test]
+fn init_respects_a_commitment_and_a_waiting_server_notices_its_store() {
+    let mut machines = configured(2, 2);
+    let folder = machines.data("n1").join("cluster");
+    let node = &mut machines.nodes[0];
+    node.serve();
+    node.until_not_ready("waiting to form or join");
+    fs::create_dir_all(&folder).unwrap();
+    fs::write(folder.join("founding"), "7\n").unwrap();
+    let owner = fs::metadata(folder.join("..")).unwrap().uid();
+    for path in [folder.clone(), folder.join("founding")] {
+        chown(path, Some(owner), None).unwrap();
+    }
+    let said = node.refused(&["cluster", "init"]);
+    assert!(said.contains("committed to a founding"), "{said}");
+    fs::remove_dir_all(folder).unwrap();
+    node.done(&["cluster", "init"]);
+    node.until_started();
 }

@@ -27,6 +27,18 @@ pub(crate) fn load(folder: &Path) -> Result<Option<FoundingId>, FormationError> 
     }
 }
 
+/// Refuses if the coordinator may rely on this node's commitment.
+pub(crate) fn check_absent(folder: &Path) -> Result<(), FormationError> {
+    if load(folder)?.is_none() {
+        return Ok(());
+    }
+    Err(FormationError::Refused(format!(
+        "this node is committed to a founding, which may have succeeded: start all founders. To \
+         found a separate cluster, first delete {}",
+        folder.join(FILE).display()
+    )))
+}
+
 /// Durably replaces the commitment, or removes an existing one.
 pub(crate) fn save(folder: &Path, founding: Option<FoundingId>) -> Result<(), FormationError> {
     let path = folder.join(FILE);

@@ -10,6 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
+use mailrook_cluster::RestoredPart;
 use mailrook_control::{NodeCredentialFiles, renew_joining_key};
 use mailrook_transport::{
     ChannelBinding, FormationHandler, FormationServer, JoinToken, NodeRequestError, claimed_cluster,
@@ -114,6 +115,15 @@ impl EmptyNode {
 
     /// Takes steps until this machine is a node, or has to wait.
     async fn attempt(&self, on_wait: WaitObserver<'_>) -> Result<(), FormationError> {
+        // A command may have filled the data directory meanwhile. To go on reporting it as empty
+        // would permit a second cluster.
+        if self.setup.existing()?.is_some() {
+            self.state.lock().veto = Some("it has just been given a store".to_owned());
+            // `cluster init` writes the credentials after the store.
+            sleep(PAUSE_MAX).await;
+            return Ok(());
+        }
+        RestoredPart::check_no_restore(&self.setup.store_dir)?;
         // The file may yet be mounted or corrected.
         let secret = ClusterSecret::read(&self.secret_file).map_err(failed)?;
         loop {

@@ -8,7 +8,7 @@ use mailrook_control::{NodeConfig, NodeCredentialFiles, join_cluster};
 use mailrook_transport::{JoinToken, claimed_cluster};
 use mailrook_types::NodeId;
 
-use crate::FormationError;
+use crate::{FormationError, commitment};
 
 /// Settings with which a machine becomes a node.
 #[derive(Clone, Debug)]
@@ -58,7 +58,7 @@ impl NodeSetup {
     ///
     /// # Errors
     /// Refuses if a seed or founder belongs to a cluster, and without `if_missing` also if this
-    /// machine does.
+    /// machine does. Also refuses during a founding.
     pub async fn init(&self, if_missing: bool) -> Result<SetupOutcome, FormationError> {
         match self.existing()? {
             Some(existing) if if_missing => return Ok(existing),
@@ -128,6 +128,6 @@ impl NodeSetup {
                 )));
             }
         }
-        Ok(())
+        commitment::check_absent(&self.cluster_dir)
     }
 }
