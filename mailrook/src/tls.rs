@@ -27,8 +27,10 @@ pub fn external_account(acme: &AcmeConfig) -> Result<Option<ExternalAccount>, St
         return Ok(None);
     };
     let file = path.display();
-    let key =
-        mailrook_net::load_secret(path).map_err(|error| format!("cannot read {file}: {error}"))?;
+    // Unlike other secrets, this one may be surrounded by blank lines.
+    let key = mailrook_net::load_secret(path)
+        .or_else(|_| std::fs::read_to_string(path))
+        .map_err(|error| format!("cannot read {file}: {error}"))?;
     let account = ExternalAccount::new(key_id, &key);
     account
         .map(|account| Some(account.with_key_file(path.clone())))

@@ -6,9 +6,10 @@
 
 use std::{
     collections::BTreeMap,
+    fs::File,
     os::unix::fs::FileTypeExt,
     path::{Path, PathBuf},
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 
 use mailrook_admin_api::{Finding, Severity, Subsystem};
@@ -29,13 +30,21 @@ const GRACE: Duration = Duration::from_secs(30);
 /// Problem of each file that cannot be used.
 type Failures = Vec<(PathBuf, Finding)>;
 
+/// Chain file of each pair that cannot be opened, with the sizes and modification times of both
+/// files, if those are visible.
+type ClosedPairs = Vec<(PathBuf, [Option<(u64, SystemTime)>; 2])>;
+
 /// Polls the files until it is cancelled.
 pub(super) async fn run(running: &RunningServer) {
     let mut failing_since = BTreeMap::new();
+    let mut closed_at_start = None;
     loop {
         let config = running.config.read().clone();
         let tls = running.tls.clone();
-        if let Ok(failures) = spawn_blocking(move || poll(&config, tls.as_ref())).await {
+        let polling = spawn_blocking(move || (poll(&config, tls.as_ref()), closed_pairs(&config)));
+        if let Ok((mut failures, closed)) = polling.await {
+            let at_start = closed_at_start.get_or_insert_with(|| closed.clone());
+            ignore_unchanged(&mut failures, at_start, &closed);
             *running.unusable_files.write() = lasting(failures, &mut failing_since, Instant::now());
         }
         sleep(POLL_INTERVAL).await;
@@ -77,6 +86,28 @@ fn poll(config: &Config, tls: Option<&TlsAcceptor>) -> Failures {
         }
     }
     failures
+}
+
+fn closed_pairs(config: &Config) -> ClosedPairs {
+    let is_closed = |path: &Path| !is_pipe(path) && File::open(path).is_err();
+    let version = |path: &Path| {
+        let file = path.metadata().ok()?;
+        Some((file.len(), file.modified().ok()?))
+    };
+    let mut closed = Vec::new();
+    for files in config.certificate_files() {
+        if is_closed(&files.chain) || is_closed(&files.key) {
+            let versions = [version(&files.chain), version(&files.key)];
+            closed.push((files.chain, versions));
+        }
+    }
+    closed
+}
+
+/// Drops the failures of pairs that were loaded as root, and have not changed since.
+fn ignore_unchanged(failures: &mut Failures, at_start: &mut ClosedPairs, now: &ClosedPairs) {
+    at_start.retain(|pair| now.contains(pair));
+    failures.retain(|(failed, _)| at_start.iter().all(|(chain, _)| chain != failed));
 }
 
 /// True for a file that cannot be read a second time.
@@ -161,6 +192,26 @@ mod tests {
         }
         assert!(poll(&config, Some(&tls)).is_empty());
         assert_ne!(tls.chain(Some("a.test")), old_a);
+    }
+
+    #[test]
+    fn pair_that_was_readable_only_at_startup_is_reported_once_it_changes() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = mount(folder.path(), "1");
+        let tls = crate::tls::acceptor(&config).unwrap().unwrap();
+        // No mode would keep root out.
+        fs::remove_file(folder.path().join("1/a.key")).unwrap();
+        let mut at_start = closed_pairs(&config);
+        let mut problems = || {
+            let mut failures = poll(&config, Some(&tls));
+            ignore_unchanged(&mut failures, &mut at_start, &closed_pairs(&config));
+            failures.len()
+        };
+        assert_eq!(problems(), 0);
+        fs::remove_file(folder.path().join("1/b.key")).unwrap();
+        assert_eq!(problems(), 1);
+        fs::write(folder.path().join("1/a.pem"), "renewed").unwrap();
+        assert_eq!(problems(), 2);
     }
 
     #[test]
