@@ -44,7 +44,9 @@ use console::ConsoleAddress;
 use machine::{MachineFacts, ServerStarter};
 use mailrook_admin_api::{AdminClient, AdminRequest, Secret};
 use mailrook_admin_cli::{CliError, Output, generate_password};
-use mailrook_config::{self, Config, DEFAULT_DATA_DIR, DnsServerAddress, ListenAddress};
+use mailrook_config::{
+    self, Config, DEFAULT_DATA_DIR, DnsServerAddress, Environment, ListenAddress,
+};
 use mailrook_dns::{
     DnsName,
     resolve::{LookupError, QueryType, open_resolver},
@@ -349,22 +351,45 @@ impl Setup<'_> {
         }
     }
 
+    /// Returns the first option that disagrees with a configuration.
+    fn conflicting_option(&self, config: &Config) -> Result<Option<&'static str>, CliError> {
+        let (host_name, data_dir) = (self.host_name_argument()?, self.data_dir_argument()?);
+        Ok(if host_name.is_some_and(|name| name != config.hostname) {
+            Some("--host-name")
+        } else if data_dir.is_some_and(|dir| dir != config.data_dir) {
+            Some("--data-dir")
+        } else {
+            differing_option(self.arguments, config, mailrook_privileges::is_root())
+        })
+    }
+
+    /// Refuses a new configuration in which a variable overrides an option, and warns of the
+    /// other variables.
+    fn check_variables(&self, config: &Config) -> Result<(), CliError> {
+        let origins = Environment::of_process().origins();
+        let variables = Vec::from_iter(origins.into_iter().map(|(_, name)| name)).join(", ");
+        if variables.is_empty() {
+            return Ok(());
+        }
+        if let Some(option) = self.conflicting_option(config)? {
+            return Err(CliError::Refused(format!(
+                "the environment ({variables}) conflicts with {option}; make them agree, or unset \
+                 the variable"
+            )));
+        }
+        self.output.warn(&format!(
+            "the environment ({variables}) overrides {}, and is not saved in it; start the server \
+             with the same variables",
+            self.path.display()
+        ));
+        Ok(())
+    }
+
     /// Plans a setup that keeps the existing configuration.
     fn keep(&self, config: Config) -> Result<PlannedConfiguration, CliError> {
         let arguments = self.arguments;
         let path = self.path.display();
-        let host_name = self.host_name_argument()?;
-        let differs = if host_name.is_some_and(|name| name != config.hostname) {
-            Some("--host-name")
-        } else if self
-            .data_dir_argument()?
-            .is_some_and(|dir| dir != config.data_dir)
-        {
-            Some("--data-dir")
-        } else {
-            differing_option(arguments, &config, mailrook_privileges::is_root())
-        };
-        if let Some(option) = differs {
+        if let Some(option) = self.conflicting_option(&config)? {
             return Err(CliError::Refused(format!(
                 "{path} already exists and conflicts with {option}; edit the file, omit {option}, \
                  or use --overwrite to replace the file"
@@ -434,6 +459,7 @@ impl Setup<'_> {
         if let Some(address) = console {
             self.add_console(&mut planned, &address)?;
         }
+        self.check_variables(&planned.config)?;
         Ok(planned)
     }
 
@@ -513,6 +539,10 @@ impl Setup<'_> {
 
     fn host_name(&self) -> Result<Domain, CliError> {
         if let Some(name) = self.host_name_argument()? {
+            return Ok(name);
+        }
+        let variable = std::env::var("MAILROOK__HOSTNAME").unwrap_or_default();
+        if let Ok(name) = answers::host_name(&variable) {
             return Ok(name);
         }
         let own = machine::own_name();

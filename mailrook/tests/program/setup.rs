@@ -388,3 +388,24 @@ fn setup_explains_invalid_arguments_and_writes_nothing() {
     refused(&["--join", "mrj1.x"], "token");
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn variable_supplies_the_host_name_but_overrides_no_option() {
+    let dns = TestDnsServer::start().await.unwrap();
+    let machine = Machine::new(&dns);
+    let plan = |options: &[&str]| {
+        let mut setup = machine.setup(&["--account", ALICE, "--dry-run"]);
+        setup
+            .args(options)
+            .env("MAILROOK__HOSTNAME", "mx.example.test");
+        typed(setup, "")
+    };
+    let (code, printed, said) = plan(&[]);
+    assert!(code == 0 && said.contains("MAILROOK__HOSTNAME"), "{said}");
+    assert!(printed.contains("\"mx.example.test\""), "{printed}");
+    let (code, _, said) = plan(&["--host-name", "mail.example.test"]);
+    assert!(
+        code == 1 && said.contains("conflicts with --host-name"),
+        "{said}"
+    );
+}
