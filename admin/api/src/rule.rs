@@ -76,8 +76,8 @@ operations! {
             senders: Vec<String>,
         } => {
             operation: write "alias-senders" in Rules;
-            call: alias_senders -> (Address, Vec<String>, bool);
-            reply: AliasSenders { alias, senders, changed } => (alias, senders, changed);
+            call: alias_senders -> (Address, Vec<String>, bool, Option<String>);
+            reply: AliasSenders { alias, senders, changed, warning } => (alias, senders, changed, warning);
             permission: Lookup;
             targets: Target::Subject(alias).and(senders.iter().map(|entry| Target::Senders(entry)));
             audit: !senders.is_empty();
@@ -208,6 +208,8 @@ pub enum RuleReply {
         alias: Address,
         senders: Vec<String>,
         changed: bool,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        warning: Option<String>,
     },
 }
 

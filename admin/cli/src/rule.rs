@@ -147,7 +147,10 @@ pub(super) fn alias_senders(
 ) -> Result<(), CliError> {
     let call = RuleRequest::alias_senders(alias, senders);
     let is_change = call.request.is_audited();
-    let (alias, senders, changed) = context.send(call)?;
+    let (alias, senders, changed, warning) = context.send(call)?;
+    if let Some(warning) = &warning {
+        context.output.warn(warning);
+    }
     let start = if is_change && !changed {
         "Nothing changed. "
     } else {
@@ -161,6 +164,7 @@ pub(super) fn alias_senders(
         alias,
         senders,
         changed,
+        warning,
     };
     context.output.print(&reply, || text);
     Ok(())

@@ -57,7 +57,7 @@ pub use node::{CLOCK_OFF_MS, SEEDS_ADVICE, clock_off, problems};
 pub use old_copies::old_copy_advice;
 pub use published_records::check_records;
 pub use site::SiteFacts;
-pub use smtp_clients::withheld_signature;
+pub use smtp_clients::{unsigned_authors, withheld_signature};
 pub use spam_filter::BayesTraining;
 pub use upgrade::{UPGRADE_ADVICE, downgrade_window};
 pub use verdict::overview;

@@ -25,12 +25,12 @@ pub(super) fn judge(config: &Config) -> Vec<Finding> {
             ),
         );
     }
-    let mut networks = config.filter.trusted.clone();
-    networks.retain(|network| !network.0.base().is_loopback());
+    let networks = config.trusted_hosts();
     if !networks.is_empty() {
         let entry = SmtpClientConfig {
             preset: Some(ClientPreset::Gateway),
             networks,
+            spam_header: Some("X-Spam-Flag".to_owned()),
             ..SmtpClientConfig::default()
         };
         notes.add(
@@ -65,6 +65,22 @@ pub(super) fn judge(config: &Config) -> Vec<Finding> {
         }
     }
     notes.into_findings()
+}
+
+/// Names the hosted domains whose accounts may write in each other's name, but without a signature.
+pub fn unsigned_authors(domains: &[String]) -> Option<Finding> {
+    const NAMED_MAX: usize = 10;
+    if domains.len() < 2 {
+        return None;
+    }
+    let mut names = domains[..domains.len().min(NAMED_MAX)].join(", ");
+    if domains.len() > NAMED_MAX {
+        names.push_str(" and other domains");
+    }
+    let found = format!("The accounts of {names} get no DKIM signature from each other's domains.");
+    let entry = application("ACCOUNT", "DOMAIN");
+    let advice = format!("For each account that needs one, add {entry}.");
+    Some(Finding::new(Severity::Advice, CHECK, &"submission.authors", found).with_advice(advice))
 }
 
 /// Reports an account whose mail in the name of `domain` did not get that domain's signature.
@@ -116,6 +132,18 @@ mod tests {
             let table = Vec::from_iter(advice.split('`').skip(1).step_by(2)).join("\n");
             assert_eq!(SmtpClientConfig::parse_all(&table).unwrap().len(), 1);
         }
+    }
+
+    #[test]
+    fn domains_are_named_before_any_mail_is_sent() {
+        let domains = ["a.test", "b.test"].map(String::from);
+        assert!(unsigned_authors(&domains[..1]).is_none());
+        assert!(
+            unsigned_authors(&domains)
+                .unwrap()
+                .found
+                .contains("a.test, b.test")
+        );
     }
 
     #[test]

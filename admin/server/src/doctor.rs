@@ -3,16 +3,20 @@
 use std::net::SocketAddr;
 
 use mailrook_admin_api::{AdminReply, Finding, Severity};
+use mailrook_config::AuthorPolicyConfig;
 use mailrook_doctor::{
     BayesTraining, RunningServerFacts, ServerDomainFacts, SiteFacts, check_records, examine_domain,
     examine_host,
 };
 use mailrook_mailauth::DomainDkimKeys;
 use mailrook_smtp_server::local_domain;
-use mailrook_store_api::meta::RecipientResolution;
+use mailrook_store_api::{
+    DirectoryCalls,
+    meta::{RecipientResolution, meta_query},
+};
 use mailrook_types::{Address, Domain};
 
-use super::request_handler::{AdminError, AdminResult, RequestHandler};
+use super::request_handler::{AdminError, AdminResult, PAGE, RequestHandler};
 
 /// Externally visible properties of the server, used as input to the checks.
 pub struct ExaminationInput {
@@ -24,6 +28,8 @@ pub struct ExaminationInput {
     pub skipped_services: Vec<&'static str>,
     /// Recipient of mail for this machine's users, if it is not the postmaster.
     pub local_mail_to: Option<Address>,
+    /// Value of `submission.authors`.
+    pub authors: AuthorPolicyConfig,
 }
 
 impl RequestHandler {
@@ -90,9 +96,8 @@ impl RequestHandler {
                     examine_host(&examined.site, Some(&running), try_out.as_ref()).await;
                 let hostname = &examined.site.hostname;
                 if has_directory {
-                    let withheld = mailrook_smtp_server::withheld_signatures(&*self.tables).await;
-                    for (account, domain) in withheld.unwrap_or_default() {
-                        findings.push(mailrook_doctor::withheld_signature(&account, &domain));
+                    if examined.authors == AuthorPolicyConfig::Any {
+                        findings.extend(self.examine_authors().await?);
                     }
                     let quotas = super::quota_summary(&*self.tables).await;
                     findings.extend(quotas.and_then(|quotas| quotas.finding(hostname)));
@@ -116,6 +121,19 @@ impl RequestHandler {
         let site = examined.map_err(AdminError::Unavailable)?.site;
         let dns_check = check_records(&site, domain, &facts).await;
         Ok(AdminReply::DnsCheck { dns_check })
+    }
+
+    /// Names the domains and accounts to which `submission.authors = "any"` gives no signature.
+    async fn examine_authors(&self) -> Result<Vec<Finding>, AdminError> {
+        let domains = self.directory.read(meta_query::domains(None, PAGE)).await?;
+        let primary = domains.iter().filter(|record| record.alias_of.is_none());
+        let names = Vec::from_iter(primary.map(|record| record.domain.to_string()));
+        let mut findings = Vec::from_iter(mailrook_doctor::unsigned_authors(&names));
+        let withheld = mailrook_smtp_server::withheld_signatures(&*self.tables).await;
+        for (account, domain) in withheld.unwrap_or_default() {
+            findings.push(mailrook_doctor::withheld_signature(&account, &domain));
+        }
+        Ok(findings)
     }
 
     /// Checks that mail for `root`, such as cron output, has a recipient.

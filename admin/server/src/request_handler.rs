@@ -123,6 +123,10 @@ pub trait ServerHost: Send + Sync + 'static {
     fn rewrites_domain(&self, _domain: &Domain) -> bool {
         false
     }
+    /// True if `filter.trusted` applies to other hosts, whose mail is then not authenticated.
+    fn has_trusted_hosts(&self) -> bool {
+        false
+    }
     /// True if an `[[outgoing.route]]` names exactly this domain.
     fn has_route_for(&self, _domain: &Domain) -> bool {
         false

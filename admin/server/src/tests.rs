@@ -104,6 +104,10 @@ impl StartupHost for StillHost {
 }
 
 impl ServerHost for StillHost {
+    fn has_trusted_hosts(&self) -> bool {
+        true
+    }
+
     fn reporter(&self) -> DsnGenerator {
         DsnGenerator {
             hostname: Domain::parse("m.test").unwrap(),

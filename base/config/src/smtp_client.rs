@@ -182,6 +182,11 @@ impl SmtpClientConfig {
         self.gateway.unwrap_or(self.is(ClientPreset::Gateway))
     }
 
+    /// True for a gateway or MTA. It carries many senders' mail, so the limits for one do not apply.
+    pub fn is_mail_server(&self) -> bool {
+        self.gateway() || self.is(ClientPreset::Mta)
+    }
+
     /// True if all of the client's senders count as authenticated.
     pub fn senders_authenticated(&self) -> bool {
         self.senders_authenticated.unwrap_or(false)

@@ -113,6 +113,7 @@ struct LimiterState {
     all: ConnectionCounts,
     by_address: HashMap<IpAddr, ConnectionCounts>,
     remote: RemoteCounts<IpAddr>,
+    uncounted: Vec<IpNetwork>,
 }
 
 /// Permit for one connection, released on drop.
@@ -204,6 +205,12 @@ impl ConnectionLimiter {
         self.counted.lock().remote.set_reachability(is_reached);
     }
 
+    /// Replaces the networks whose new connections are not counted by address, besides
+    /// [`ConnectionLimits::exempt`].
+    pub fn set_uncounted(&self, networks: Vec<IpNetwork>) {
+        self.counted.lock().uncounted = networks;
+    }
+
     pub(crate) fn count_login_timeout(&self) {
         self.counted.lock().totals.login_timeouts += 1;
     }
@@ -250,6 +257,7 @@ impl ConnectionLimiter {
         address: Option<IpAddr>,
     ) -> Result<Option<IpAddr>, ConnectionRefusal> {
         let limits = &self.limits;
+        let address = address.filter(|ip| !counted.uncounted.iter().any(|one| one.contains(*ip)));
         let Some(address) = self.client_prefix(address) else {
             return Ok(None);
         };

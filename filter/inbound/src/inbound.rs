@@ -554,7 +554,7 @@ pub(crate) fn add_authentication(
 
 /// True for a spam filter's header field. Such fields in an incoming message come from the sender
 /// or another site, and mail clients would mistake them for ours. SpamAssassin removes them too.
-fn is_spam_filter_field(field: &HeaderField<'_>) -> bool {
+pub(crate) fn is_spam_filter_field(field: &HeaderField<'_>) -> bool {
     const PREFIX: &[u8] = b"X-Spam-";
     let start = field.name.get(..PREFIX.len());
     start.is_some_and(|start| start.eq_ignore_ascii_case(PREFIX))

@@ -38,27 +38,35 @@ impl OriginalClient {
         }
         let text = String::from_utf8_lossy(value);
         let words: Vec<&str> = text.split_ascii_whitespace().collect();
-        // An earlier "by" could be part of the HELO name.
-        let end = words
-            .iter()
-            .rposition(|word| word.eq_ignore_ascii_case("by"))?;
+        let is_by = |word: &&str| word.eq_ignore_ascii_case("by");
+        let end = words.iter().rposition(is_by)?;
         let [from, name, comments @ ..] = &words[..end] else {
             return None;
         };
-        if !from.eq_ignore_ascii_case("from") {
+        // The sender can put a second "by" into the HELO name, or into a quoted envelope address.
+        if !from.eq_ignore_ascii_case("from") || comments.iter().any(is_by) {
             return None;
         }
         let (mut helo, mut addresses) = (*name, Vec::new());
         // For a client without a host name, Exim puts the address where others put the HELO name.
-        let is_exim = |word: &&str| word.starts_with("(helo=") || word.starts_with("(port=");
+        let is_exim = |word: &&str| {
+            ["(helo=", "(port=", "(ident="]
+                .into_iter()
+                .any(|key| word.starts_with(key))
+        };
         if comments.first().is_some_and(is_exim) {
             addresses.extend(parse_address(name));
         }
-        let mut comments = comments.iter().map(|word| word.trim_matches(['(', ')']));
-        while let Some(word) = comments.next() {
+        let comments = match comments {
+            ["(HELO" | "(EHLO", given, rest @ ..] => {
+                helo = given.trim_end_matches(')');
+                rest
+            }
+            _ => comments,
+        };
+        for word in comments.iter().map(|word| word.trim_matches(['(', ')'])) {
             match word.strip_prefix("helo=") {
                 Some(given) => helo = given,
-                None if matches!(word, "HELO" | "EHLO") => helo = comments.next()?,
                 None => addresses.extend(parse_address(word)),
             }
         }
@@ -111,8 +119,9 @@ mod tests {
                 let expected = Some(format!("{helo} 192.0.2.7"));
                 assert_eq!(find(&format.replace("NAME", helo)), expected, "{format}");
             }
-            let injected = format.replace("NAME", "x (x [203.0.113.6]) by gw");
-            assert_eq!(find(&injected), None, "{format}");
+            for injected in ["x (x [203.0.113.6]) by gw", "x (203.0.113.6) HELO"] {
+                assert_eq!(find(&format.replace("NAME", injected)), None, "{format}");
+            }
         }
     }
 
@@ -121,6 +130,7 @@ mod tests {
         for field in [
             "by gw (Postfix, from userid 33)",
             "from [10.0.0.2] by gw",
+            "from [192.0.2.7] by gw (envelope-from <\"a 203.0.113.6 by b\"@bank.test>)",
             "",
         ] {
             assert_eq!(find(field), None, "{field}");

@@ -127,7 +127,7 @@ impl SpamFilterSession {
     }
 
     async fn judge(&mut self, message: ReceivedMessage<'_>) -> MessageVerdict {
-        let assessment = if let Some(inbound) = &mut self.inbound {
+        let mut assessment = if let Some(inbound) = &mut self.inbound {
             let hello = self.greeted.as_ref();
             inbound.judge(&self.state, hello, &message).await
         } else if is_upstream(&self.client.filtering) {
@@ -136,6 +136,14 @@ impl SpamFilterSession {
         } else {
             Ok(MessageAssessment::new(&message))
         };
+        // A site that has turned the filter off may rely on the tags of an MTA without an entry.
+        if self.inbound.is_none()
+            && self.client.service == SmtpServiceKind::Mx
+            && (self.state.settings.enabled || is_upstream(&self.client.filtering))
+            && let Ok(assessment) = &mut assessment
+        {
+            upstream::remove_foreign_tags(&self.client.filtering, &message, assessment);
+        }
         let assessment = match (assessment, &mut self.hooks) {
             (Ok(assessment), Some(hooks)) => {
                 run_hooks(&self.state, hooks, assessment, &message).await

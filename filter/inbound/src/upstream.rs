@@ -1,14 +1,14 @@
 //! Mail from a client whose own spam verdict counts, such as a gateway.
 
 use mailrook_filter_api::{ClientFiltering, ReceivedMessage, SenderAuthentication, SpamExemption};
-use mailrook_mailauth::SpfOutcome;
+use mailrook_mailauth::{SpfOutcome, remove_fields};
 use mailrook_mime::parse_header_fields;
 use tokio::time::timeout;
 
 use crate::{
     assessment::MessageAssessment,
     filter::FilterState,
-    inbound::{add_authentication, trace_authentication},
+    inbound::{add_authentication, is_spam_filter_field, trace_authentication},
     original_client::OriginalClient,
     rule::{
         authentication::responsible_domain,
@@ -51,6 +51,24 @@ pub(crate) async fn authenticate(
     }
     add_authentication(state, message, results, true, &mut assessment);
     assessment
+}
+
+/// Removes the spam fields of a client whose verdict does not count. Any other client keeps them,
+/// except for an `X-Spam-Flag` that is not its verdict.
+pub(crate) fn remove_foreign_tags(
+    filtering: &ClientFiltering,
+    message: &ReceivedMessage<'_>,
+    assessment: &mut MessageAssessment,
+) {
+    let replacement = &mut assessment.instructions.replacement;
+    let octets = replacement.as_ref().unwrap_or(&message.octets);
+    let cleaned = remove_fields(octets, |field| match &filtering.spam_header {
+        Some(name) => field.has_name("X-Spam-Flag") && !field.has_name(name),
+        None => is_spam_filter_field(field),
+    });
+    if let Some(cleaned) = cleaned {
+        *replacement = Some(cleaned.into());
+    }
 }
 
 /// Treats a message that the client has tagged as spam accordingly, except where an allow rule

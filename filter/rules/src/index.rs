@@ -79,6 +79,11 @@ impl RuleIndex {
         self.canonical_uses > 0
     }
 
+    /// True if any rule depends on the client's address.
+    pub fn uses_client_address(&self) -> bool {
+        !self.prefix_lens.is_empty()
+    }
+
     /// True if an allow rule could apply to inbound mail from this client.
     pub fn may_allow(&self, client: IpAddr, now: Timestamp) -> bool {
         let required = self.networks_around(client).map(Some).chain([None]);

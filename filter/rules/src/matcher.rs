@@ -146,6 +146,19 @@ impl<'a> RuleMatcher<'a> {
         }
     }
 
+    /// Adds the candidate rules for the local address of which the sender is a subaddress. Patterns
+    /// alone know only `+`, because `ann-marie` may be somebody else.
+    #[must_use]
+    pub fn with_sender_owner(mut self, owner: Option<&Address>) -> RuleMatcher<'a> {
+        let index = self.index;
+        for pattern in owner.into_iter().flat_map(MailboxPattern::matching) {
+            if self.senders.insert(pattern.clone()) {
+                self.candidates.extend(index.by_sender.get(&pattern));
+            }
+        }
+        self
+    }
+
     /// Adds the candidate rules for the header of `message`. `authors` are its `From` addresses.
     #[must_use]
     pub fn with_header(mut self, message: &[u8], authors: &[Address]) -> RuleMatcher<'a> {

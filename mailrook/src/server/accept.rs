@@ -6,12 +6,12 @@ use axum::Router;
 use futures::future::join_all;
 use mailrook_admin_server::serve_admin_connection;
 use mailrook_bayes::{JunkClassifier, JunkTrainer};
-use mailrook_config::Config;
+use mailrook_config::{Config, ConnectionsConfig};
 use mailrook_imap_server::MailAccessContext;
 use mailrook_managesieve::ManageSieveContext;
 use mailrook_net::{
-    ConnectionLimiter, ConnectionLimits, ConnectionRefusal, IpNetwork, Listener, ListenerSettings,
-    TlsAcceptor,
+    ConnectionLimiter, ConnectionLimits, ConnectionRefusal, Listener, ListenerSettings,
+    ReverseProxies, TlsAcceptor,
 };
 use mailrook_sieve_store::SieveStore;
 use mailrook_smtp_server::{SmtpEndpoint, SmtpServer, SmtpServerDependencies, SmtpServiceKind};
@@ -37,6 +37,8 @@ use super::{
 const HTTP: &str = "http";
 /// Name of the `[listen]` service for the public HTTPS site.
 const HTTPS: &str = "https";
+/// Name of the `[listen]` service for that site behind a reverse proxy.
+const WEB: &str = "web";
 /// Name of the `[listen]` service for ACME challenges.
 const ACME: &str = "acme";
 /// Maximum concurrent connections for health probes, which come from only a few monitors.
@@ -62,7 +64,7 @@ pub struct SessionAcceptors {
     pub backends: Arc<ExternalBackends>,
     tls: Option<TlsAcceptor>,
     plaintext: bool,
-    proxies: Vec<IpNetwork>,
+    connections: ConnectionsConfig,
     drain_timeout: Duration,
 }
 
@@ -87,7 +89,7 @@ impl SessionAcceptors {
             backends,
             tls,
             plaintext: config.login.plaintext,
-            proxies: settings::networks(&config.connections.proxies),
+            connections: config.connections.clone(),
             drain_timeout: config.connections.drain_timeout.0,
         }
     }
@@ -109,16 +111,21 @@ impl SessionAcceptors {
 pub fn limiter(config: &Config, service: &str) -> Arc<ConnectionLimiter> {
     let connections = &config.connections;
     let count = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
+    let mut exempt = settings::networks(&connections.exempt);
+    if matches!(service, HTTPS | WEB | ACME | CONSOLE) {
+        // Their clients are limited instead, by `ReverseProxies`.
+        exempt.extend(settings::networks(&connections.http_proxies));
+    }
     let limits = ConnectionLimits {
         connections_max: count(connections.max),
         connections_per_address_max: count(connections.per_address_max),
         pending_max: count(connections.pending_max),
         pending_per_address_max: count(connections.pending_per_address_max),
         login_timeout: Some(connections.login_timeout.0),
-        exempt: settings::networks(&connections.exempt),
+        exempt,
         ..ConnectionLimits::default()
     };
-    ConnectionLimiter::new(match service {
+    let limiter = ConnectionLimiter::new(match service {
         // These services have no logins, so all their connections count as pending.
         "smtp" | "lmtp" => ConnectionLimits {
             connections_per_address_cluster_max: (service == "smtp")
@@ -130,7 +137,7 @@ pub fn limiter(config: &Config, service: &str) -> Arc<ConnectionLimiter> {
             ..limits
         },
         // These services have no login; the timeout stops slow requests.
-        HTTPS | ACME => limits,
+        HTTPS | WEB | ACME => limits,
         CONSOLE => ConnectionLimits {
             connections_max: limits.connections_max.min(CONSOLE_CONNECTIONS_MAX),
             pending_max: limits.pending_max.min(CONSOLE_CONNECTIONS_MAX / 2),
@@ -146,7 +153,11 @@ pub fn limiter(config: &Config, service: &str) -> Arc<ConnectionLimiter> {
             connections_per_address_cluster_max: Some(limits.connections_per_address_max),
             ..limits
         },
-    })
+    });
+    if service == "smtp" {
+        limiter.set_uncounted(settings::mail_servers(config));
+    }
+    limiter
 }
 
 /// An open port with its connection limits.
@@ -264,10 +275,11 @@ pub fn serve_console(
     jobs: &mut Supervisor,
 ) {
     for port in ports {
+        let proxies = reverse_proxies(&config.connections, &port);
         let settings = ListenerSettings {
             name: port.service,
             implicit_tls: Some(tls.clone()),
-            proxies: settings::networks(&config.connections.proxies),
+            proxies: config.connections.proxies_of(port.service),
             limiter: port.limiter,
             refusal_text: mailrook_web::connection_refusal_reply,
             drain_timeout: config.connections.drain_timeout.0,
@@ -277,10 +289,18 @@ pub fn serve_console(
             port.listener,
             settings,
             jobs.shutdown(),
-            move |connection| serve_admin_connection(connection, router.clone()),
+            move |connection| {
+                let proxy = proxies.recognize(&connection);
+                serve_admin_connection(connection, proxy, router.clone())
+            },
         );
         jobs.spawn_once(port.service, Box::pin(serving));
     }
+}
+
+fn reverse_proxies(connections: &ConnectionsConfig, port: &MailPort) -> Arc<ReverseProxies> {
+    let networks = settings::networks(&connections.http_proxies);
+    ReverseProxies::new(port.service, networks, port.limiter.limits().clone())
 }
 
 /// Routers of the public HTTP ports.
@@ -301,7 +321,7 @@ pub fn serve_mail(
     for port in ports {
         match port.service {
             "smtp" | "submission" | "submissions" | "lmtp" => serve_smtp(running, port, jobs),
-            HTTPS => serve_site(running, &routers.https, port, jobs),
+            HTTPS | WEB => serve_site(running, &routers.https, port, jobs),
             ACME => serve_site(running, &routers.acme, port, jobs),
             _ => serve_clients(running, port, jobs),
         }
@@ -326,14 +346,14 @@ fn serve_smtp(running: &Arc<RunningServer>, port: MailPort, jobs: &mut Superviso
         tls: acceptors.tls.clone(),
         implicit_tls,
         plaintext_auth: acceptors.plaintext,
-        proxies: acceptors.proxies.clone(),
+        proxies: acceptors.connections.proxies_of(service),
         limiter: Arc::clone(&limiter),
         drain_timeout: acceptors.drain_timeout,
     });
     let settings = ListenerSettings {
         name: service,
         implicit_tls: acceptors.tls.clone().filter(|_| implicit_tls),
-        proxies: acceptors.proxies.clone(),
+        proxies: acceptors.connections.proxies_of(service),
         limiter,
         refusal_text: mailrook_smtp_server::connection_refusal_reply,
         drain_timeout: acceptors.drain_timeout,
@@ -350,10 +370,15 @@ fn serve_smtp(running: &Arc<RunningServer>, port: MailPort, jobs: &mut Superviso
 
 fn serve_site(running: &Arc<RunningServer>, site: &Router, port: MailPort, jobs: &mut Supervisor) {
     let acceptors = &running.acceptors;
+    let proxies = reverse_proxies(&acceptors.connections, &port);
+    let direct = match port.service == WEB {
+        true => mailrook_web::unlisted_proxy_router(),
+        false => site.clone(),
+    };
     let settings = ListenerSettings {
         name: port.service,
         implicit_tls: acceptors.tls.clone().filter(|_| port.service == HTTPS),
-        proxies: acceptors.proxies.clone(),
+        proxies: acceptors.connections.proxies_of(port.service),
         limiter: port.limiter,
         refusal_text: mailrook_web::connection_refusal_reply,
         drain_timeout: acceptors.drain_timeout,
@@ -367,8 +392,10 @@ fn serve_site(running: &Arc<RunningServer>, site: &Router, port: MailPort, jobs:
         settings,
         jobs.shutdown(),
         move |connection| {
+            let proxy = proxies.recognize(&connection);
+            let site = if proxy.is_some() { &site } else { &direct };
             let (site, sessions) = (site.clone(), Arc::clone(&sessions));
-            async move { mailrook_web::serve_connection(connection, site, &sessions).await }
+            async move { mailrook_web::serve_connection(connection, proxy, site, &sessions).await }
         },
     );
     jobs.spawn_once(port.service, Box::pin(serving));
@@ -427,7 +454,7 @@ fn serve_clients(running: &Arc<RunningServer>, port: MailPort, jobs: &mut Superv
         protocol,
         tls: acceptors.tls.clone(),
         plaintext_login: acceptors.plaintext,
-        proxies: acceptors.proxies.clone(),
+        proxies: acceptors.connections.proxies_of(service),
         limiter: port.limiter,
         drain_timeout: acceptors.drain_timeout,
     };

@@ -59,6 +59,12 @@ impl EarlyListeners {
             .collect()
     }
 
+    /// Returns the limiter of a service, if one of its ports is open.
+    pub fn limiter(&self, service: &str) -> Option<&ConnectionLimiter> {
+        let found = self.listeners.iter().find(|one| one.service == service);
+        found.map(|one| &*one.limiter)
+    }
+
     /// True if a port of this service is open.
     pub fn listens(&self, service: &str) -> bool {
         self.listeners

@@ -60,6 +60,9 @@ impl RunningServer {
         };
         if live.iter().any(|name| is_of_smtp(&name)) {
             self.acceptors.change_smtp(&merged);
+            if let Some(limiter) = self.listeners.limiter("smtp") {
+                limiter.set_uncounted(super::settings::mail_servers(&merged));
+            }
         }
         self.acceptors.mail_access.reload(&merged.imap);
         self.throttle

@@ -495,6 +495,7 @@ impl ServerHost for RunningServer {
                 site,
                 listeners: self.listeners.addresses(),
                 skipped_services: skipped.map(|(service, _)| service).collect(),
+                authors: config.submission.authors,
                 local_mail_to: config.local.mail_to.clone(),
             })
         }
@@ -604,6 +605,10 @@ impl ServerHost for RunningServer {
             masters: config.login.masters.clone(),
             local_mail_to: config.local.mail_to.clone(),
         }
+    }
+
+    fn has_trusted_hosts(&self) -> bool {
+        !self.config.read().trusted_hosts().is_empty()
     }
 
     fn has_route_for(&self, domain: &Domain) -> bool {

@@ -12,6 +12,12 @@ pub fn networks(list: &[NetworkSetting]) -> Vec<IpNetwork> {
     list.iter().map(|network| network.0).collect()
 }
 
+/// Returns the networks of gateways and MTAs, which have no connection limit on port 25.
+pub fn mail_servers(config: &Config) -> Vec<IpNetwork> {
+    let entries = config.smtp_client.iter().filter(|it| it.is_mail_server());
+    entries.flat_map(|it| networks(&it.networks)).collect()
+}
+
 /// Builds the SMTP and LMTP settings from `[smtp]`, `[submission]`, `[local]`, `[[rewrite]]` and
 /// the client table.
 pub fn smtp_server(config: &Config) -> SmtpServerSettings {
@@ -73,6 +79,22 @@ mod tests {
             "hostname = \"m.test\"\n[[tls.certificate]]\nchain = \"a\"\nkey = \"b\"\n{tables}"
         );
         Config::parse(&text, Path::new("/etc/x.toml")).unwrap()
+    }
+
+    #[test]
+    fn gateway_has_no_connection_limit_on_port_25() {
+        let config = parse(
+            "[connections]\nper_address_max = 1\n\
+             [[smtp_client]]\npreset = 'gateway'\nnetworks = ['192.0.2.1']\n",
+        );
+        for (service, host, is_exempt) in
+            [("smtp", 1, true), ("smtp", 2, false), ("imap", 1, false)]
+        {
+            let limiter = crate::server::accept::limiter(&config, service);
+            let client = Some(std::net::Ipv4Addr::new(192, 0, 2, host).into());
+            let _first = limiter.admit(client).unwrap();
+            assert_eq!(limiter.admit(client).is_ok(), is_exempt, "{service} {host}");
+        }
     }
 
     #[test]

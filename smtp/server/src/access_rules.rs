@@ -13,7 +13,7 @@ use mailrook_rules::{
 use mailrook_sieve_delivery::SieveDelivery;
 use mailrook_smtp_proto::{EnhancedCode, MailCommand, ReplyCode, SmtpReply};
 use mailrook_store_api::{
-    StoreError, canonical_recipient, meta::LoginAccount, policies::PolicyCache,
+    StoreError, canonical_recipient, meta::LoginAccount, policies::PolicyCache, subaddress_owner,
 };
 use mailrook_types::{Address, ReversePath, Timestamp};
 use tokio::time::timeout;
@@ -43,6 +43,8 @@ pub(crate) struct AccessRules {
 /// State of the rules for one transaction.
 #[derive(Default)]
 pub(crate) struct TransactionRules {
+    /// Account or alias of which the sender is a subaddress.
+    pub(crate) sender_owner: Option<Address>,
     /// Index of the site's access rules; `None` if the site has none.
     pub(crate) index: Option<Arc<RuleIndex>>,
     /// Maps each recipient in an alias domain to its canonical address.
@@ -160,6 +162,9 @@ pub(crate) async fn check_recipient(
     if transaction.recipients.is_empty() {
         let index = shared.rules.rules.get(directory).await.map_err(defer)?;
         state.index = Some(index).filter(|index| !index.is_empty());
+        if let (Some(_), ReversePath::Address(sender)) = (&state.index, &mail.reverse_path) {
+            state.sender_owner = subaddress_owner(directory, sender).await.map_err(defer)?;
+        }
     }
     let Some(index) = state.index.clone() else {
         return Ok(());
@@ -171,7 +176,15 @@ pub(crate) async fn check_recipient(
             state.canonical.insert(route.address.clone(), canonical);
         }
     }
-    let matcher = RuleMatcher::new(&index, client.envelope(&mail.reverse_path));
+    // Behind a gateway, only the header names the client.
+    if index.uses_client_address()
+        && let Some(entry) = shared.settings.client_by_address(client.ip)
+        && entry.gateway()
+    {
+        return Ok(());
+    }
+    let matcher = RuleMatcher::new(&index, client.envelope(&mail.reverse_path))
+        .with_sender_owner(state.sender_owner.as_ref());
     let destinations = state.destinations(route).into_iter();
     let rules: Option<Vec<&Rule>> = destinations.map(|to| matcher.early_rejection(to)).collect();
     let rules = rules.unwrap_or_default();

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use mailrook_config::{ClientPreset, SmtpClientConfig};
+use mailrook_config::SmtpClientConfig;
 use mailrook_filter_api::ClientFiltering;
 use mailrook_types::Address;
 
@@ -30,10 +30,9 @@ impl SmtpServerSettings {
         }
     }
 
-    /// True for a gateway or MTA. It carries many senders' mail, so the rates for one do not apply.
     pub(crate) fn is_mail_server(&self, ip: Option<IpAddr>) -> bool {
         let entry = self.client_by_address(ip);
-        entry.is_some_and(|entry| entry.gateway() || entry.preset == Some(ClientPreset::Mta))
+        entry.is_some_and(SmtpClientConfig::is_mail_server)
     }
 
     pub(crate) fn client_by_login(&self, account: &Address) -> Option<&SmtpClientConfig> {

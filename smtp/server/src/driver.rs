@@ -226,35 +226,37 @@ impl SessionDriver {
         self
     }
 
-    /// Runs the session to its end.
-    pub(crate) async fn run(mut self) {
-        count(&self.shared.metrics.sessions_started);
+    /// Runs the session to its end. The future of an `async fn` would hold the driver twice.
+    pub(crate) fn run(mut self) -> impl Future<Output = ()> + Send {
         if self.endpoint.service == SmtpServiceKind::Lmtp || self.relay_permission.is_some() {
             self.admission.mark_logged_in();
         }
-        let observer = StallObserver::new(self.registration.stall_recorder());
-        let overdue = self.leave.clone().wait_until_overdue();
-        let tracer = self.shared.dependencies.tracer.clone();
-        let end = tokio::select! {
-            biased;
-            end = with_stall_observer(observer, tracer.collect_notes(self.run_session())) => end,
-            () = overdue => SmtpSessionEnd::Overdue,
-        };
-        debug!(%end, messages = self.messages, "session ended");
-        self.trace_interruption(&end);
-        if let SmtpSessionEnd::Overdue = end {
-            // Boxed, as it holds a second copy of the driver.
-            return Box::pin(self.drop_overdue()).await;
+        async move {
+            count(&self.shared.metrics.sessions_started);
+            let observer = StallObserver::new(self.registration.stall_recorder());
+            let overdue = self.leave.clone().wait_until_overdue();
+            let tracer = self.shared.dependencies.tracer.clone();
+            let end = tokio::select! {
+                biased;
+                end = with_stall_observer(observer, tracer.collect_notes(self.run_session())) => end,
+                () = overdue => SmtpSessionEnd::Overdue,
+            };
+            debug!(%end, messages = self.messages, "session ended");
+            self.trace_interruption(&end);
+            if let SmtpSessionEnd::Overdue = end {
+                // Boxed, as it holds a second copy of the driver.
+                return Box::pin(self.drop_overdue()).await;
+            }
+            if let SmtpSessionEnd::Timeout = end {
+                count(&self.shared.metrics.timeouts);
+            }
+            self.register_closing();
+            if let Some(farewell) = end.final_reply() {
+                self.send_final_reply(&farewell).await;
+            }
+            Box::pin(self.end_connection()).await;
+            count(&self.shared.metrics.sessions_ended);
         }
-        if let SmtpSessionEnd::Timeout = end {
-            count(&self.shared.metrics.timeouts);
-        }
-        self.register_closing();
-        if let Some(farewell) = end.final_reply() {
-            self.send_final_reply(&farewell).await;
-        }
-        Box::pin(self.end_connection()).await;
-        count(&self.shared.metrics.sessions_ended);
     }
 
     /// Closes the connection without a reply. Known confirmations are still stored, with a short
@@ -472,8 +474,7 @@ impl SessionDriver {
 
     /// Client address to which per-client rate limits apply; `None` if the client is exempt.
     fn rate_limited_address(&self) -> Option<IpAddr> {
-        let prefix = self.endpoint.limiter.client_prefix(self.peer.ip());
-        prefix.filter(|_| !self.filter.is_gateway())
+        self.endpoint.limiter.client_prefix(self.peer.ip())
     }
 
     fn ip(&self) -> Option<IpAddr> {

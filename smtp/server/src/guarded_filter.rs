@@ -126,11 +126,6 @@ impl GuardedFilterSession {
         matches!(self.state.get_mut(), State::Active(_))
     }
 
-    /// True for a gateway, which carries the mail of all clients.
-    pub(crate) fn is_gateway(&self) -> bool {
-        self.client.filtering.is_gateway
-    }
-
     /// True if the client is trusted.
     pub(crate) fn is_trusted(&self) -> bool {
         self.is_trusted || matches!(*self.state.lock(), State::Trusted)
@@ -214,7 +209,7 @@ impl GuardedFilterSession {
         message: &[u8],
     ) -> Option<IpAddr> {
         let State::Active(visit) = self.state.get_mut() else {
-            return peer;
+            return peer.filter(|_| !self.client.filtering.is_gateway);
         };
         let found = catch_unwind(AssertUnwindSafe(|| visit.original_client(peer, message)));
         self.take_result(found.map_err(|_| FilterFailure::Panicked))?

@@ -42,10 +42,12 @@ impl RequestHandler {
             records = policies::list(directory, Some(owner)).await?;
         }
         let senders = self.describe_alias_senders(&records).await?;
+        let warning = self.trusted_warning().filter(|_| senders.is_some());
         Ok(RuleReply::AliasSenders {
             alias,
             senders: senders.unwrap_or_else(|| vec![ANYONE.to_owned()]),
             changed,
+            warning,
         })
     }
 

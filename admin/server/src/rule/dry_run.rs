@@ -6,7 +6,9 @@ use mailrook_rules::{
     RuleMatcher, SenderProof,
 };
 use mailrook_smtp_server::header_authors;
-use mailrook_store_api::{canonical_recipient, meta::RecipientResolution, policies};
+use mailrook_store_api::{
+    canonical_recipient, meta::RecipientResolution, policies, subaddress_owner,
+};
 use mailrook_types::{AccountId, Address, ReversePath, Timestamp};
 
 use super::info::{ScopeNames, rule_info};
@@ -59,7 +61,11 @@ impl RequestHandler {
                 account: *account,
             });
         }
-        let mut matcher = RuleMatcher::new(&index, envelope);
+        let owner = match &test.sender {
+            Some(sender) => subaddress_owner(directory, sender).await?,
+            None => None,
+        };
+        let mut matcher = RuleMatcher::new(&index, envelope).with_sender_owner(owner.as_ref());
         let rejected_at_rcpt = all.iter().all(|to| matcher.early_rejection(*to).is_some());
         if !rejected_at_rcpt {
             let (header, authors) = test_header(&test)?;

@@ -9,7 +9,7 @@ use std::{collections::HashSet, time::Duration};
 use mailrook_admin_api::{
     AdminReply, NewRule, RuleChange, RuleInfo, RuleReply, RuleRequest, RuleScope,
 };
-use mailrook_rules::{Origin, Rule, forget_hits, read_hits};
+use mailrook_rules::{Action, Origin, Rule, forget_hits, read_hits};
 use mailrook_store_api::{
     meta::{MetaRefusal, POLICY_CHANGES_MAX, PolicyChange, PolicySubject},
     policies::{self, Stored},
@@ -103,6 +103,10 @@ impl RequestHandler {
                 .to_owned()
         });
         let warnings = lapse.into_iter().chain(self.rule_warning(&rule).await?);
+        let of = &rule.conditions;
+        let needs_checks = of.origin != Origin::Submitted
+            && (of.client.is_some() || (rule.action == Action::Allow && of.sender.is_some()));
+        let warnings = warnings.chain(self.trusted_warning().filter(|_| needs_checks));
         let warning = warnings.reduce(|first, second| format!("{first}. Also, {second}"));
         let scope = ScopeNames::default().of(directory, &owner).await?;
         let change = PolicyChange {
@@ -119,6 +123,13 @@ impl RequestHandler {
             rule: Box::new(rule_info(&rule, scope)),
             warning,
         })
+    }
+
+    /// Warns that some mail has neither an authenticated sender nor an original client.
+    fn trusted_warning(&self) -> Option<String> {
+        let text = "mail from filter.trusted has no authenticated sender or original client to \
+                    match; give a gateway or MTA an [[smtp_client]] entry instead";
+        self.host.has_trusted_hosts().then(|| text.to_owned())
     }
 
     /// Warns of a rule that probably does not match the mail that it was meant for.

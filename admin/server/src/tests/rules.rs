@@ -83,3 +83,29 @@ async fn replacing_an_enforced_rule_warns_that_enforcement_ends() {
         assert_eq!(reply.contains("no longer enforced"), warns, "{reply}");
     }
 }
+
+#[tokio::test]
+async fn what_needs_authentication_warns_of_trusted_networks() {
+    let server = start();
+    let domain = json!({"command": "domain-add", "domain": "a.test", "without_keys": true});
+    server.ask(domain).await;
+    let alias = json!({"command": "alias-add", "address": "all@a.test", "targets": ["x@far.test"]});
+    server.ask(alias).await;
+    let rule = |action: &str| {
+        let rule = json!({"scope": {}, "conditions": {"sender": "far.test"}, "action": action});
+        json!({"command": "rule", "operation": "add", "rule": rule})
+    };
+    let senders = |who: &str| {
+        json!({"command": "rule", "operation": "alias-senders", "alias": "all@a.test",
+            "senders": [who]})
+    };
+    for (request, warns) in [
+        (rule("allow"), true),
+        (rule("reject"), false),
+        (senders("members"), true),
+        (senders("anyone"), false),
+    ] {
+        let reply = server.ask(request).await.to_string();
+        assert_eq!(reply.contains("filter.trusted"), warns, "{reply}");
+    }
+}

@@ -7,6 +7,17 @@ use super::{ClientPattern, ClientPreset, SmtpClientConfig};
 use crate::{AuthorPolicyConfig, Config, ConfigProblems, NetworkSetting, RelayConfig};
 
 impl Config {
+    /// Returns the networks of other hosts in `filter.trusted` that no `[[smtp_client]]` overrides.
+    pub fn trusted_hosts(&self) -> Vec<NetworkSetting> {
+        let mut networks = self.filter.trusted.clone();
+        networks.retain(|network| {
+            let mut listed = self.smtp_client.iter().flat_map(|entry| &entry.networks);
+            !network.0.base().is_loopback()
+                && !listed.any(|other| overlap(*other, *network) == Some(*network))
+        });
+        networks
+    }
+
     /// Returns the complete client table. The entries of `[[smtp_client]]` come first.
     pub fn smtp_clients(&self) -> Vec<SmtpClientConfig> {
         let mut clients = self.smtp_client.clone();

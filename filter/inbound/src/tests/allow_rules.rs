@@ -25,12 +25,22 @@ pub(super) async fn add(rig: &Rig, action: Action, sender: &str) {
 }
 
 async fn add_for(rig: &Rig, scope: PolicySubject, action: Action, sender: &str) {
+    let conditions = Conditions {
+        sender: Some(MailboxPattern::parse(sender).unwrap()),
+        ..Conditions::default()
+    };
+    add_rule(rig, scope, action, conditions).await;
+}
+
+pub(super) async fn add_rule(
+    rig: &Rig,
+    scope: PolicySubject,
+    action: Action,
+    conditions: Conditions,
+) {
     let rule = Rule {
         id: action.to_string(),
-        conditions: Conditions {
-            sender: Some(MailboxPattern::parse(sender).unwrap()),
-            ..Conditions::default()
-        },
+        conditions,
         action,
         expires: None,
         comment: None,

@@ -3,7 +3,7 @@
 use mailrook_config::{
     DmarcEnforcementConfig, GreylistScopeConfig, HookMailSource, SpamScoreConfig,
 };
-use mailrook_rules::{Action, AliasSenders, MailboxPattern};
+use mailrook_rules::{Action, AliasSenders, ClientPattern, Conditions, MailboxPattern};
 use mailrook_smtp_server::SmtpServiceKind;
 use mailrook_store_api::{
     MailQueue,
@@ -14,7 +14,7 @@ use mailrook_store_api::{
 use mailrook_types::{Address, Feature, ShardId};
 
 use super::{
-    allow_rules::add,
+    allow_rules::{add, add_rule},
     forwards::{self, signed_mail},
     hooks::milter,
     rig::Rig,
@@ -163,5 +163,42 @@ async fn restricted_alias_accepts_a_listed_sender_from_a_gateway_or_mta() {
             .send_to(client, SENDER, AWAY, &message(fields, SENDER))
             .await;
         assert!(reply.starts_with(code), "{client} {fields}: {reply}");
+    }
+}
+
+#[tokio::test]
+async fn client_rules_match_the_original_client() {
+    let rig = rig("").await;
+    for (action, network) in [
+        (Action::Reject, "10.0.0.0/8"),
+        (Action::Junk, "198.51.100.7"),
+    ] {
+        let conditions = Conditions {
+            client: Some(ClientPattern::parse(network).unwrap()),
+            ..Conditions::default()
+        };
+        add_rule(&rig, PolicySubject::Site, action, conditions).await;
+    }
+    let front = rig.front();
+    for (fields, mailbox) in [(GENUINE, "INBOX"), (FORGED, "Junk")] {
+        let reply = front.send(GATEWAY, SENDER, &message(fields, SENDER)).await;
+        assert_eq!(front.mail(mailbox).await.len(), 1, "{reply}");
+    }
+}
+
+#[tokio::test]
+async fn spam_flag_stays_only_if_it_is_the_clients_verdict() {
+    for (keys, stays) in [
+        ("", false),
+        ("spam_filter = true", false),
+        ("spam_header = 'X-Gate'", false),
+        ("spam_header = 'x-spam-flag'", true),
+    ] {
+        let rig = rig(keys).await;
+        let front = rig.front();
+        let text = message(&format!("{GENUINE}X-Spam-Flag: NO\n"), SENDER);
+        front.send(GATEWAY, SENDER, &text).await;
+        let stored = front.texts("INBOX").await;
+        assert_eq!(stored[0].1.contains("X-Spam-Flag"), stays, "{keys}");
     }
 }

@@ -32,7 +32,10 @@ pub(super) async fn apply<'a>(
     if relays || context.direct.is_some() {
         return Ok(None);
     }
-    if context.vouches_for(&transaction.mail.reverse_path)
+    // A gateway also passes on strangers who forge one of its own senders.
+    let may_be_forged = rights.filtering.is_gateway && !rights.filtering.senders_authenticated;
+    if !may_be_forged
+        && context.vouches_for(&transaction.mail.reverse_path)
         && !has_foreign_author(context, octets).await
     {
         return Ok(None);

@@ -136,7 +136,7 @@ pub(super) async fn enqueue(
     };
     let is_external = |part: &QueuedPart| !prepared.rcpts[part.rcpt].resolved.external.is_empty();
     let defers = (queued.iter()).any(|part| !part.deferred_copies.is_empty() || is_external(part));
-    let keeps_provenance = defers && has_sieve(context).await;
+    let keeps_provenance = defers && can_keep_provenance(context, prepared).await?;
     let enqueuer = MessageEnqueuer {
         outgoing,
         builder: OutgoingMessageBuilder {
@@ -182,11 +182,23 @@ pub(super) async fn enqueue(
 }
 
 /// True if the cluster's feature level supports Sieve. Once support is known, no request is needed.
-/// Until then, an unavailable directory must not delay queueing.
-async fn has_sieve(context: &DeliveryContext<'_>) -> bool {
+/// Until then, an unavailable directory must not delay queueing, unless the account has no right
+/// to the author's signature: without a provenance, a redirect would get it.
+async fn can_keep_provenance(
+    context: &DeliveryContext<'_>,
+    prepared: &PreparedDelivery,
+) -> Result<bool, StoreError> {
     let mailstore = &context.shared.dependencies.mailstore;
     let level = timeout(LEVEL_TIMEOUT, mailstore.has_feature(Feature::Sieve));
-    matches!(level.await, Ok(Ok(true)))
+    let is_needed =
+        context.submitting_account().is_some() && !prepared.provenance.is_author_verified;
+    match level.await {
+        Ok(Ok(has_sieve)) => Ok(has_sieve),
+        _ if is_needed => Err(StoreError::Unavailable(
+            "cannot read the feature level".to_owned(),
+        )),
+        _ => Ok(false),
+    }
 }
 
 /// Address that resolves to this account and, if a subaddress can express it, to the copy's target

@@ -1,6 +1,6 @@
 //! Steps before a delivery: the filter's verdict, its changes, the checks of a submitted message, and the signatures.
 
-use std::{mem, sync::Arc};
+use std::{mem, net::IpAddr, sync::Arc};
 
 use bytes::Bytes;
 use mailrook_filter_api::{
@@ -49,6 +49,7 @@ pub(super) struct JudgedMessage {
     /// Destinations that access rules put on hold.
     pub(super) held: HeldDestinations,
     rule_index: Option<Arc<RuleIndex>>,
+    client: Option<IpAddr>,
     instructions: DeliveryInstructions,
 }
 
@@ -164,6 +165,7 @@ pub(super) async fn judge(
         looping,
         held,
         rule_index,
+        client,
         instructions,
     }))
 }
@@ -184,6 +186,7 @@ pub(super) async fn prepare(
         looping: _,
         held: _,
         rule_index,
+        client,
         mut instructions,
     } = judged;
     // A retry carries the original sender, regardless of what a filter changed.
@@ -202,6 +205,7 @@ pub(super) async fn prepare(
     let restrictions = CopyRestrictions {
         context,
         sender: &sender,
+        client,
         octets: &octets,
         instructions: &instructions,
         rules: rule_index.as_deref(),

@@ -1,7 +1,7 @@
 //! Stops single copies that the client did not name: those of an alias's members, and of recipients
 //! that a hook added. The other recipients still get the message.
 
-use std::collections::HashSet;
+use std::{collections::HashSet, net::IpAddr};
 
 use mailrook_filter_api::DeliveryInstructions;
 use mailrook_rules::{Action, Envelope, Rule, RuleIndex};
@@ -19,6 +19,8 @@ use crate::{
 pub(super) struct CopyRestrictions<'a> {
     pub(super) context: &'a DeliveryContext<'a>,
     pub(super) sender: &'a ReversePath,
+    /// Address of the client, or of the original client behind a gateway.
+    pub(super) client: Option<IpAddr>,
     pub(super) octets: &'a [u8],
     pub(super) instructions: &'a DeliveryInstructions,
     pub(super) rules: Option<&'a RuleIndex>,
@@ -114,7 +116,7 @@ impl<'a> CopyRestrictions<'a> {
         let envelope = Envelope {
             sender: self.sender,
             login: forwarder,
-            client: self.context.trace.ip,
+            client: self.client,
             is_submitted: self.context.user.is_some(),
             now: self.context.trace.at,
         };

@@ -76,7 +76,9 @@ impl<'a> MessageRules<'a> {
         };
         let authors = header_authors(message);
         let matcher = state.index.as_deref().map(|index| {
-            RuleMatcher::new(index, client.envelope(sender)).with_header(message, &authors)
+            RuleMatcher::new(index, client.envelope(sender))
+                .with_sender_owner(state.sender_owner.as_ref())
+                .with_header(message, &authors)
         });
         Some(MessageRules {
             state,

@@ -258,3 +258,49 @@ async fn client_cannot_send_as_a_suspended_domain() {
     }
     accept(&mut client, SHOP, SHOP, REMOTE).await;
 }
+
+#[tokio::test]
+async fn gateway_that_relays_gets_no_signature_for_inbound_mail() {
+    for (to, domain) in [("away@example.test", ""), (REMOTE, "other.test")] {
+        let rig = server(network(
+            "mta",
+            "gateway = true\nsigning_domains = ['other.test']",
+        ))
+        .await;
+        accept(&mut connect(&rig).await, BOSS, BOSS, to).await;
+        assert_eq!(signer(&rig).await, domain, "{to}");
+    }
+}
+
+#[tokio::test]
+async fn foreign_author_is_not_queued_without_its_provenance() {
+    for (author, code) in [(USER1, "250"), (BOSS, "451")] {
+        let rig = server(entry("application", "logins = ['*']")).await;
+        let mut client = user(&rig).await;
+        let envelope = format!("C: MAIL FROM:<{USER1}>\nS: 250\nC: RCPT TO:<both@example.test>");
+        client
+            .talk(&format!(
+                "{envelope}\nS: 250\nC: DATA\nS: 354\nFrom: {author}"
+            ))
+            .await;
+        rig.twin.set_reachable(false);
+        client.talk(&format!("C: .\nS: {code}")).await;
+    }
+}
+
+#[tokio::test]
+async fn gateway_is_exempt_from_the_rates_of_one_client() {
+    let trusted = SmtpClientConfig::parse_all("[filter]\ntrusted = ['192.0.2.0/28']").unwrap();
+    for (clients, code) in [(network("gateway", ""), '2'), (trusted, '4')] {
+        let rig = Rig::with(|settings| {
+            settings.clients = clients;
+            settings.smtp.client_messages_per_minute = 1;
+            settings.smtp.client_recipients_per_minute = 1;
+        })
+        .await;
+        let mut client = connect(&rig).await;
+        accept(&mut client, VISITOR, VISITOR, USER1).await;
+        let reply = send(&mut client, VISITOR, VISITOR, USER2).await;
+        assert!(reply.starts_with(code), "{reply}");
+    }
+}

@@ -536,3 +536,15 @@ pub(super) async fn hold_submitted(rig: &Rig) {
     };
     add(rig, None, Action::Hold, conditions).await;
 }
+
+#[tokio::test]
+async fn sender_rule_covers_subaddresses_with_the_sites_delimiter() {
+    let rig = Rig::open().await;
+    let (name, value) = ("recipient-delimiters".to_owned(), Some(b"-".to_vec()));
+    let command = MetaCommand::PutSetting { name, value };
+    AccountDirectory::command(&rig.twin, command).await.unwrap();
+    add(&rig, None, Action::Reject, sender(USER2)).await;
+    let mut mx = client(&rig, SmtpServiceKind::Mx).await;
+    rcpt(&mut mx, "user2-x@example.test", USER1, "550").await;
+    rcpt(&mut mx, "user2.x@example.test", USER1, "250").await;
+}
