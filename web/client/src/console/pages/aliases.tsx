@@ -217,7 +217,9 @@ function setSenders({ alias, senders: current }: AliasInfo): Action {
       return plan({
         effect: `${alias} will accept mail from ${sendersText(senders)}${group === "anyone" ? "" : ", and reject all other mail"}.`,
         command: ["alias", "senders", alias, senders],
-        run: async () => ({ note: (await call("rule/alias-senders", { alias, senders })).rule_reply.warning ?? undefined }),
+        run: async () => ({
+          note: (await call("rule/alias-senders", { alias, senders })).rule_reply.warning ?? undefined,
+        }),
       });
     },
   };
