@@ -166,7 +166,7 @@ impl SiteFacts {
         let own = nodes.iter().map(String::as_str).chain([hostname.as_str()]);
         let own = own.filter_map(|name| DnsName::parse(name).ok());
         Ok(SiteFacts {
-            is_store_only: config.roles == [NodeRole::Store] && config.listen.https.is_empty(),
+            is_store_only: config.roles == [NodeRole::Store] && !config.listen.serves_site(),
             names: own
                 .chain(config.outgoing.own_names.iter().cloned())
                 .collect(),

@@ -145,7 +145,7 @@ impl AdminListener {
         }
         for listener in self.tcp {
             let router = router.clone();
-            let serve = move |connection| serve_admin_connection(connection, router.clone());
+            let serve = move |connection| serve_admin_connection(connection, None, router.clone());
             servers.spawn(mailrook_net::serve(
                 listener,
                 loopback_settings(Arc::clone(&limiter)),

@@ -80,6 +80,11 @@ fn trusted_strangers(config: &Config) -> Vec<String> {
             &config.connections.proxies,
             "claim any client address",
         ),
+        (
+            "connections.http_proxies",
+            &config.connections.http_proxies,
+            "claim any client address",
+        ),
     ] {
         for network in networks.iter().filter(|network| has_strangers(&network.0)) {
             warnings.push(format!(
@@ -129,6 +134,8 @@ pub fn witness(config: &Config, cluster: &TableReader<'_, '_>) {
          roles = [\"store\"]"
     } else if !config.listen.https.is_empty() {
         "cluster.witness: a witness serves no clients: remove listen.https"
+    } else if !config.listen.web.is_empty() {
+        "cluster.witness: a witness serves no clients: remove listen.web"
     } else if config.cluster.listen.is_empty() {
         "cluster.witness: a witness must join a cluster: set cluster.listen, such as listen = \
          [\"10.0.0.1:7424\"]"
@@ -164,6 +171,16 @@ pub fn tls(config: &Config, listen: &TableReader<'_, '_>) {
     };
     let text = format!("listen.{name} {text} {name} = [] to disable the listener");
     listen.reader.report(listen.line_of(name), text);
+}
+
+/// Checks that some proxy may use the plain HTTP listener. A Unix socket has its file mode instead.
+pub fn web(config: &Config, listen: &TableReader<'_, '_>) {
+    let is_unix = |address: &ListenAddress| matches!(address, ListenAddress::Unix(_));
+    if config.connections.http_proxies.is_empty() && !config.listen.web.iter().all(is_unix) {
+        let text = "listen.web serves only reverse proxies: list them in [connections], such as \
+                    http_proxies = [\"127.0.0.1\"]";
+        listen.reader.report(listen.line_of("web"), text);
+    }
 }
 
 /// Checks that plaintext passwords cannot cross a network.

@@ -44,6 +44,53 @@ settings! {
         /// Networks of [load balancers](../guides/cluster/balancers.md), whose connections must
         /// begin with a PROXY protocol header, version 1 or 2.
         proxies: Vec<NetworkSetting> = [], networks;
+        /// Listeners on which `proxies` send that header; `"console"` is `admin.listen_tls`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        proxy_listeners: Option<Vec<String>>, string_list(proxy_listener),
+            default_is("all but `http` and `web`"), example(["smtp", "imaps"]);
+        /// Networks of [reverse proxies](../guides/operations/reverse-proxy.md), whose
+        /// `X-Forwarded-For` is trusted.
+        http_proxies: Vec<NetworkSetting> = [], networks;
+    }
+}
+
+/// Listeners that support the PROXY protocol.
+const PROXY_LISTENERS: [&str; 12] = [
+    "smtp",
+    "submission",
+    "submissions",
+    "lmtp",
+    "imap",
+    "imaps",
+    "pop3",
+    "pop3s",
+    "managesieve",
+    "https",
+    "acme",
+    "console",
+];
+
+impl ConnectionsConfig {
+    /// Returns the networks that must send a PROXY header to this listener.
+    pub fn proxies_of(&self, listener: &str) -> Vec<IpNetwork> {
+        let applies = match &self.proxy_listeners {
+            Some(chosen) => chosen.iter().any(|name| name == listener),
+            None => PROXY_LISTENERS.contains(&listener),
+        };
+        match applies {
+            true => self.proxies.iter().map(|network| network.0).collect(),
+            false => Vec::new(),
+        }
+    }
+}
+
+fn proxy_listener(name: &str) -> Result<String, String> {
+    match PROXY_LISTENERS.contains(&name) {
+        true => Ok(name.to_owned()),
+        false => Err(format!(
+            "{name:?} is not one of {}",
+            PROXY_LISTENERS.join(", ")
+        )),
     }
 }
 

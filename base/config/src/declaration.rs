@@ -148,7 +148,7 @@ impl AgreementScope {
             AgreementScope::Proxy => has(NodeRole::Proxy),
             AgreementScope::Clients => has(NodeRole::Front) || has(NodeRole::Proxy),
             AgreementScope::Store => has(NodeRole::Store),
-            AgreementScope::Web => !config.listen.https.is_empty(),
+            AgreementScope::Web => config.listen.serves_site(),
             AgreementScope::Acme => config.acme.is_some(),
         }
     }

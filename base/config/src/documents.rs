@@ -209,7 +209,7 @@ fn agreement_table() -> String {
             AgreementScope::Proxy => "the `proxy` role",
             AgreementScope::Clients => "`front` or `proxy`",
             AgreementScope::Store => "the `store` role",
-            AgreementScope::Web => "`listen.https`",
+            AgreementScope::Web => "`listen.https` or `listen.web`",
             AgreementScope::Acme => "`[acme]`",
         };
         text += &format!("| with {nodes} | {} |\n", entries.join("; "));

@@ -475,6 +475,7 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
     checks::roles(&config, root, &listen);
     checks::witness(&config, &cluster);
     checks::tls(&config, &listen);
+    checks::web(&config, &listen);
     checks::plaintext(&config, &login);
     checks::admin(&config, &admin);
     checks::addresses(&config, &listen, &admin, &cluster);

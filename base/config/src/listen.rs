@@ -59,6 +59,9 @@ settings! {
         /// [JMAP](../reference/jmap.md), [client
         /// autoconfiguration](../guides/accounts/mail-clients.md) and MTA-STS policies.
         https: Vec<ListenAddress> = [], listen_addresses;
+        /// The same site over plain HTTP, only for the [reverse
+        /// proxies](../guides/operations/reverse-proxy.md) in `connections.http_proxies`.
+        web: Vec<ListenAddress> = [], listen_addresses;
         /// ACME HTTP-01 challenges, which CAs send to port 80. Browsers are redirected to `https`.
         acme: Vec<ListenAddress> = [], listen_addresses,
             default_is("`[]`; `[\"*:80\"]` with `[acme]` and the role `front` or `proxy`")
@@ -91,7 +94,7 @@ settings! {
 
 impl ListenConfig {
     /// Names of the services with their addresses.
-    pub fn services(&self) -> [(&'static str, &Vec<ListenAddress>); 12] {
+    pub fn services(&self) -> [(&'static str, &Vec<ListenAddress>); 13] {
         [
             ("smtp", &self.smtp),
             ("submission", &self.submission),
@@ -104,8 +107,14 @@ impl ListenConfig {
             ("managesieve", &self.managesieve),
             ("http", &self.http),
             ("https", &self.https),
+            ("web", &self.web),
             ("acme", &self.acme),
         ]
+    }
+
+    /// True if the node serves the public site, directly or through a reverse proxy.
+    pub fn serves_site(&self) -> bool {
+        !self.https.is_empty() || !self.web.is_empty()
     }
 
     /// True if the server may start without this listener when its port is in use. This applies

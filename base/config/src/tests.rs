@@ -813,6 +813,7 @@ fn settings_that_trust_strangers_get_a_warning() {
         ("filter", "trusted", "0.0.0.0/0", "10.0.0.0/8"),
         ("login", "trusted", "::/0", "192.0.2.0/24"),
         ("connections", "proxies", "0.0.0.0/0", "192.0.2.8"),
+        ("connections", "http_proxies", "0.0.0.0/0", "192.0.2.8"),
     ] {
         let with = |value| warnings(&format!("[{table}]\n{key} = [\"{value}\"]"));
         let found = with(open);
@@ -867,6 +868,21 @@ fn a_witness_serves_no_clients() {
         let said = problems(&format!("hostname = \"m.test\"\n{text}"));
         assert!(said.contains(expected), "{said}");
     }
+}
+
+#[test]
+fn proxy_protocol_applies_to_the_chosen_listeners() {
+    let text = format!("{LEAST}[connections]\nproxies = ['10.0.0.8']\n");
+    let all = parse(&text).unwrap();
+    let one = parse(&format!("{text}proxy_listeners = ['smtp']")).unwrap();
+    let names = all.listen.services().map(|(name, _)| name);
+    for name in names.into_iter().chain(["console"]) {
+        let expects_header = |config: &Config| !config.connections.proxies_of(name).is_empty();
+        assert_eq!(expects_header(&all), !["http", "web"].contains(&name));
+        assert_eq!(expects_header(&one), name == "smtp");
+    }
+    assert!(problems(&format!("{text}proxy_listeners = ['smpt']")).contains("not one of smtp, "));
+    assert!(problems(&format!("{text}[listen]\nweb = ['*:8080']")).contains("http_proxies = "));
 }
 
 #[test]

@@ -12,7 +12,7 @@ use super::{
 
 settings! {
     /// [Mail client autoconfiguration](../guides/accounts/mail-clients.md) and MTA-STS policies,
-    /// served on `listen.https`.
+    /// served on `listen.https` and `listen.web`.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
     pub struct WebConfig(pool: ByteSize) for Plain("web") {
         /// Host name that mail clients connect to, such as one that resolves to all nodes.

@@ -30,6 +30,7 @@ mod network;
 mod not_ready;
 pub mod proxy_protocol;
 mod registry;
+mod reverse_proxy;
 mod secret_file;
 mod serve;
 mod server_trust;
@@ -64,6 +65,7 @@ pub use registry::{
     SessionEndReason, SessionEndSignal, SessionEntry, SessionRegistration, SessionRegistry,
     StallReporter, StalledCommand,
 };
+pub use reverse_proxy::{ProxyConnection, ReverseProxies};
 pub use secret_file::{load_secret, loaded_secret_files, read_secret};
 pub use serve::{ClientConnection, ListenerSettings, PeerAddress, serve};
 pub use server_trust::Trust;

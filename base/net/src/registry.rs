@@ -169,7 +169,13 @@ impl SessionRegistration {
 
     /// Address of the client.
     pub fn peer(&self) -> PeerAddress {
-        *self.record.peer()
+        self.record.peer()
+    }
+
+    /// Records the client for which a reverse proxy now uses the connection, and clears the user.
+    pub fn set_forwarded_client(&self, client: PeerAddress) {
+        self.clear_user();
+        self.record.set_peer(client);
     }
 
     /// Records the external back end to which the session is proxied.

@@ -299,7 +299,7 @@ impl SharedState for CertificateEntries {
 
 /// Router of the port for ACME challenges.
 pub(super) fn port_router(config: &Config, manager: Option<Arc<CertificateManager>>) -> Router {
-    let has_https = !config.listen.https.is_empty();
+    let has_https = config.listen.serves_site();
     mailrook_web::plain_http_router(Arc::new(PortAnswers(manager)), has_https)
 }
 

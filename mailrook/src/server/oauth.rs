@@ -17,7 +17,7 @@ pub(super) fn extend_site(
     browsers: Arc<BrowserLogins>,
 ) -> Result<Router, String> {
     let config = running.config.read();
-    let Some(oauth) = (config.oauth.as_ref()).filter(|_| !config.listen.https.is_empty()) else {
+    let Some(oauth) = (config.oauth.as_ref()).filter(|_| config.listen.serves_site()) else {
         return Ok(site);
     };
     let mut sign_on = None;
@@ -38,7 +38,7 @@ pub(super) fn extend_site(
 /// Creates the webmail's OpenID Connect client, which reads its files; `None` if this node needs
 /// none.
 pub fn sign_on_client(config: &Config) -> Result<Option<OidcClient>, String> {
-    let oauth = (config.oauth.as_ref()).filter(|_| !config.listen.https.is_empty());
+    let oauth = (config.oauth.as_ref()).filter(|_| config.listen.serves_site());
     let Some((oauth, Some(webmail))) = oauth.map(|oauth| (oauth, &oauth.webmail)) else {
         return Ok(None);
     };

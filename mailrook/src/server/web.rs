@@ -50,7 +50,7 @@ pub(super) fn public_site(config: &Config) -> Option<PublicSite> {
         MtaStsConfig::Testing => Some("testing"),
         MtaStsConfig::Enforce => Some("enforce"),
     };
-    (!config.listen.https.is_empty()).then(|| PublicSite {
+    config.listen.serves_site().then(|| PublicSite {
         host: mail_host(config).clone(),
         mta_sts,
     })
@@ -63,7 +63,7 @@ pub(super) fn guarded_client(
     dns: Option<&Arc<dyn Resolve>>,
 ) -> Result<Option<GuardedClient>, String> {
     let config = running.config.read();
-    let Some(dns) = dns.filter(|_| !config.listen.https.is_empty()) else {
+    let Some(dns) = dns.filter(|_| config.listen.serves_site()) else {
         return Ok(None);
     };
     let roots = mailrook_net::trusted_roots(config.outgoing.ca_file.as_deref())?;

@@ -264,11 +264,16 @@ pub fn wait(child: &mut Child) -> Option<i32> {
 pub struct Session(BufReader<TcpStream>);
 
 impl Session {
-    /// Connects and reads the greeting.
-    pub fn open(port: u16) -> (Session, String) {
+    /// Connects, without waiting for a greeting.
+    pub fn connect(port: u16) -> Session {
         let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        let mut session = Session(BufReader::new(stream));
+        Session(BufReader::new(stream))
+    }
+
+    /// Connects and reads the greeting.
+    pub fn open(port: u16) -> (Session, String) {
+        let mut session = Session::connect(port);
         let greeting = session.line();
         (session, greeting)
     }

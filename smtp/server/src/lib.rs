@@ -26,6 +26,7 @@ mod delivery;
 mod direct_submission;
 mod driver;
 mod envelope_changes;
+mod forwarder_watch;
 mod guarded_filter;
 mod header_addresses;
 mod input_buffer;
@@ -55,6 +56,7 @@ pub use access_rules::header_authors;
 pub use client_rights::Right;
 pub use client_usage_sync::ClientUsageSync;
 pub use direct_submission::{DirectSubmission, SubmissionFence, SubmissionRefusal};
+pub use forwarder_watch::ForwarderWatch;
 pub use journal::{Journal, JournalDestination, QueuedMailJournal, is_journal_report};
 pub use metrics::SmtpServerMetrics;
 pub use outgoing::{

@@ -19,7 +19,7 @@ use mailrook_store_api::{
 use mailrook_types::{ReversePath, StoreClientId};
 
 use crate::{
-    ClientUsageSync, OutgoingMailDependencies, RelayPermission, SmtpServerMetrics,
+    ClientUsageSync, ForwarderWatch, OutgoingMailDependencies, RelayPermission, SmtpServerMetrics,
     SmtpServerSettings,
     access_rules::AccessRules,
     acknowledgements::ClosingSessions,
@@ -90,6 +90,7 @@ pub(crate) struct SmtpServerState {
     pub(crate) outgoing: Option<Arc<OutgoingQueue>>,
     pub(crate) closing_sessions: Arc<ClosingSessions>,
     pub(crate) log_budget: Arc<LogLimiter>,
+    pub(crate) forwarders: Arc<ForwarderWatch>,
     pub(crate) journals: Arc<JournalCache>,
 }
 
@@ -132,6 +133,7 @@ impl SmtpServer {
             outgoing: gate,
             closing_sessions: Arc::default(),
             log_budget: Arc::new(LogLimiter::for_clients()),
+            forwarders: Arc::default(),
             journals: Arc::new(JournalCache::new(JournalIndex::new)),
         }))
     }
@@ -149,6 +151,7 @@ impl SmtpServer {
             rules,
             closing_sessions: ending,
             log_budget,
+            forwarders,
             journals,
         } = &*self.0;
         SmtpServer(Arc::new(SmtpServerState {
@@ -160,6 +163,7 @@ impl SmtpServer {
             outgoing: outgoing.clone(),
             closing_sessions: Arc::clone(ending),
             log_budget: Arc::clone(log_budget),
+            forwarders: Arc::clone(forwarders),
             journals: Arc::clone(journals),
         }))
     }
@@ -191,6 +195,11 @@ impl SmtpServer {
     /// Size in octets of the largest message that is accepted.
     pub fn message_size_max(&self) -> u64 {
         self.0.settings.smtp.message_size_max.0
+    }
+
+    /// Signs of a forwarder in front of port 25.
+    pub fn forwarders(&self) -> &ForwarderWatch {
+        &self.0.forwarders
     }
 
     /// Counters since the start of the process.

@@ -1,8 +1,12 @@
 //! One HTTP connection.
 
-use std::{future::poll_fn, pin::Pin, sync::Arc, time::Duration};
+use std::{convert::Infallible, future::poll_fn, pin::Pin, sync::Arc, time::Duration};
 
-use axum::{Router, http::header};
+use axum::{
+    Router,
+    http::{StatusCode, header},
+    response::Response,
+};
 use futures::{FutureExt, TryFutureExt, future::BoxFuture};
 use hyper::{
     Request,
@@ -15,7 +19,7 @@ use hyper_util::{
     service::TowerToHyperService,
 };
 use mailrook_net::{
-    ClientConnection, ConnectionRefusal, SessionEndSignal, SessionRegistry, Stream,
+    ClientConnection, ConnectionRefusal, ProxyConnection, SessionEndSignal, SessionRegistry, Stream,
 };
 use tokio::{io::AsyncWriteExt, time::timeout};
 
@@ -27,6 +31,10 @@ use crate::{
 /// Timeout for a request's header, and for the next request on an idle connection.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// [`HEADER_TIMEOUT`] for a reverse proxy. It exceeds the proxies' own idle timeouts (Caddy's is two
+/// minutes), so that no request is sent on a connection that is just closing.
+const PROXY_HEADER_TIMEOUT: Duration = Duration::from_secs(150);
+
 /// Timeout for closing a connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -35,18 +43,33 @@ pub fn connection_refusal_reply(_: ConnectionRefusal) -> &'static str {
     "HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
 }
 
+/// Router for other hosts that connect to the listener for reverse proxies.
+pub fn unlisted_proxy_router() -> Router {
+    Router::new().fallback(refuse_unlisted_proxy)
+}
+
+async fn refuse_unlisted_proxy(ClientAddress(ip): ClientAddress) -> (StatusCode, String) {
+    let host = ip.map_or_else(|| "this host".to_owned(), |ip| ip.to_string());
+    let text = format!(
+        "This port is for reverse proxies, and {host} is not in connections.http_proxies.\n"
+    );
+    (StatusCode::FORBIDDEN, text)
+}
+
 /// Serves a connection from a browser or mail client. The connection appears in the session list,
 /// and is terminated like other sessions.
 pub fn serve_connection(
     connection: ClientConnection,
+    proxy: Option<ProxyConnection>,
     site: Router,
     sessions: &Arc<SessionRegistry>,
 ) -> BoxFuture<'_, ()> {
-    Box::pin(drive_connection(connection, site, sessions))
+    Box::pin(drive_connection(connection, proxy, site, sessions))
 }
 
 async fn drive_connection(
     connection: ClientConnection,
+    proxy: Option<ProxyConnection>,
     site: Router,
     sessions: &Arc<SessionRegistry>,
 ) {
@@ -62,12 +85,20 @@ async fn drive_connection(
     let connection = RequestConnection::new(registration, permit, end.clone());
     let shared = connection.clone();
     let site = TowerToHyperService::new(site);
-    let is_tls = stream.is_tls();
+    // A proxy terminates TLS.
+    let is_tls = stream.is_tls() || proxy.is_some();
+    let header_timeout = proxy
+        .as_ref()
+        .map_or(HEADER_TIMEOUT, |_| PROXY_HEADER_TIMEOUT);
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(address);
         request.extensions_mut().insert(shared.clone());
         let hsts = crate::hsts::policy(is_tls, request.headers());
-        let response = site.call(request).map_ok(|mut response| {
+        let response = match proxy.clone() {
+            None => site.call(request).left_future(),
+            Some(proxy) => forward(proxy, shared.clone(), &site, request).right_future(),
+        };
+        let response = response.map_ok(|mut response| {
             if let Some(policy) = hsts {
                 response
                     .headers_mut()
@@ -79,7 +110,7 @@ async fn drive_connection(
     });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
-        .header_read_timeout(HEADER_TIMEOUT);
+        .header_read_timeout(header_timeout);
     let mut serving = http.serve_connection(TokioIo::new(stream), service);
     let mut ended = tokio::select! {
         ended = poll_fn(|context| serving.poll_without_shutdown(context)) => Some(ended),
@@ -120,6 +151,22 @@ async fn drive_connection(
         Some(Err(error)) => tracing::debug!(%error, "an HTTP connection ended early"),
         None => {}
     }
+}
+
+/// Serves a reverse proxy's request as one from the client that it names.
+fn forward(
+    proxy: ProxyConnection,
+    connection: RequestConnection,
+    site: &TowerToHyperService<Router>,
+    mut request: Request<Incoming>,
+) -> BoxFuture<'static, Result<Response, Infallible>> {
+    let client = proxy.client(request.headers());
+    request.extensions_mut().insert(ClientAddress(client.ip()));
+    let response = site.call(request).boxed();
+    Box::pin(proxy.serve(client, move |permit| {
+        connection.set_forwarded_client(client, &permit);
+        response
+    }))
 }
 
 /// Closes a connection whose client may still be writing a request that was refused.

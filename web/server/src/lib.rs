@@ -44,7 +44,7 @@ pub use auth::{
     single_sign_on::{SIGN_ON_CALLBACK_PATH, WebmailSignOn},
 };
 pub use client_settings::{ConnectionSecurity, MailServer, MailServerProtocol};
-pub use connection::{connection_refusal_reply, serve_connection};
+pub use connection::{connection_refusal_reply, serve_connection, unlisted_proxy_router};
 pub use guarded_client::{GuardedClient, OutboundError};
 pub use images::{ImageFetcher, image_router};
 pub use jmap::{

@@ -12,7 +12,7 @@ use mailrook_net::ClientConnection;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Services that can be probed individually.
-const SERVICES: [&str; 11] = [
+const SERVICES: [&str; 12] = [
     "smtp",
     "submission",
     "submissions",
@@ -23,6 +23,7 @@ const SERVICES: [&str; 11] = [
     "pop3s",
     "managesieve",
     "https",
+    "web",
     "acme",
 ];
 /// Services that accept mail, which a full disk stops.

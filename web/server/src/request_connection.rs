@@ -1,11 +1,11 @@
 //! Connection state that request handlers need.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use mailrook_auth::RequestUser;
-use mailrook_net::{ConnectionPermit, SessionEndSignal, SessionRegistration, Stream};
+use mailrook_net::{ConnectionPermit, PeerAddress, SessionEndSignal, SessionRegistration, Stream};
 use parking_lot::Mutex;
 
 /// Protocol that takes over a connection after a response with status 101.
@@ -29,6 +29,8 @@ struct ConnectionState {
     registration: SessionRegistration,
     /// Permit that counts against the connection limits.
     permit: ConnectionPermit,
+    /// Permit of the current request, if it came through a reverse proxy.
+    request_permit: Mutex<Weak<ConnectionPermit>>,
     end: SessionEndSignal,
     upgrade: Mutex<Option<UpgradeHandler>>,
 }
@@ -42,9 +44,18 @@ impl RequestConnection {
         RequestConnection(Some(Arc::new(ConnectionState {
             registration,
             permit,
+            request_permit: Mutex::default(),
             end,
             upgrade: Mutex::default(),
         })))
+    }
+
+    /// Records the client of a request that came through a reverse proxy.
+    pub(crate) fn set_forwarded_client(&self, client: PeerAddress, permit: &Arc<ConnectionPermit>) {
+        if let Some(state) = &self.0 {
+            state.registration.set_forwarded_client(client);
+            *state.request_permit.lock() = Arc::downgrade(permit);
+        }
     }
 
     /// Records the user of the latest request, under whose name the connection is listed.
@@ -53,6 +64,9 @@ impl RequestConnection {
             let name = user.address.to_string();
             state.registration.set_user(&name, Some(user.account));
             state.permit.mark_logged_in();
+            if let Some(permit) = state.request_permit.lock().upgrade() {
+                permit.mark_logged_in();
+            }
         }
     }
 

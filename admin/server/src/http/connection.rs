@@ -3,13 +3,13 @@
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use axum::{Router, http::Request};
-use futures::future::BoxFuture;
+use futures::{FutureExt, future::BoxFuture};
 use hyper::{
     body::Incoming,
     service::{Service, service_fn},
 };
 use hyper_util::service::TowerToHyperService;
-use mailrook_net::{ClientConnection, ConnectionPermit, serve_http};
+use mailrook_net::{ClientConnection, ConnectionPermit, ProxyConnection, serve_http};
 
 /// Timeout for a request's header, and for the next request on an idle connection.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -38,12 +38,17 @@ impl LocalToken {
 /// draining the node does not close it.
 pub fn serve_admin_connection(
     connection: ClientConnection,
+    proxy: Option<ProxyConnection>,
     router: Router,
 ) -> BoxFuture<'static, ()> {
-    Box::pin(drive_connection(connection, router))
+    Box::pin(drive_connection(connection, proxy, router))
 }
 
-async fn drive_connection(connection: ClientConnection, router: Router) {
+async fn drive_connection(
+    connection: ClientConnection,
+    proxy: Option<ProxyConnection>,
+    router: Router,
+) {
     let Some(ip) = connection.peer.ip() else {
         return tracing::warn!("admin.listen_tls accepts only TCP connections");
     };
@@ -54,8 +59,20 @@ async fn drive_connection(connection: ClientConnection, router: Router) {
     };
     let router = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: Request<Incoming>| {
-        request.extensions_mut().insert(client.clone());
-        router.call(request)
+        let Some(proxy) = proxy.clone() else {
+            request.extensions_mut().insert(client.clone());
+            return router.call(request).boxed();
+        };
+        let peer = proxy.client(request.headers());
+        let (ip, is_tls) = (peer.ip().unwrap_or(client.ip), client.is_tls);
+        let router = router.clone();
+        let response = proxy.serve(peer, move |permit| {
+            request
+                .extensions_mut()
+                .insert(TcpClient { ip, is_tls, permit });
+            router.call(request).boxed()
+        });
+        response.boxed()
     });
     serve_http(
         connection.stream,

@@ -18,7 +18,6 @@ use crate::{ClientConnection, PeerAddress, SessionId, UserSessionPermit, stream:
 pub(crate) struct SessionRecord {
     id: SessionId,
     protocol: &'static str,
-    peer: PeerAddress,
     since: SystemTime,
     traffic: Arc<ByteCounters>,
     /// Mutable session state. Locked only briefly, and usually by the session itself.
@@ -28,6 +27,7 @@ pub(crate) struct SessionRecord {
 }
 
 struct State {
+    peer: PeerAddress,
     tls: bool,
     user: Option<Box<str>>,
     account: Option<AccountId>,
@@ -103,6 +103,7 @@ impl SessionRecord {
             stream, peer, id, ..
         } = connection;
         let state = State {
+            peer: *peer,
             tls: stream.is_tls(),
             user: None,
             account: None,
@@ -119,7 +120,6 @@ impl SessionRecord {
         SessionRecord {
             id: *id,
             protocol,
-            peer: *peer,
             since: SystemTime::now(),
             traffic: Arc::clone(stream.byte_counters()),
             state: Mutex::new(state),
@@ -136,8 +136,12 @@ impl SessionRecord {
         self.protocol
     }
 
-    pub(super) fn peer(&self) -> &PeerAddress {
-        &self.peer
+    pub(super) fn peer(&self) -> PeerAddress {
+        self.state.lock().peer
+    }
+
+    pub(super) fn set_peer(&self, peer: PeerAddress) {
+        self.state.lock().peer = peer;
     }
 
     pub(super) fn set_user_permit(&self, permit: Option<UserSessionPermit>) {
@@ -252,7 +256,7 @@ impl SessionRecord {
         SessionEntry {
             id: self.id,
             protocol: self.protocol,
-            peer: self.peer,
+            peer: state.peer,
             tls: state.tls,
             started_at: self.since,
             user: state.user.as_deref().map(str::to_owned),

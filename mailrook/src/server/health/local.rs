@@ -4,10 +4,10 @@ use std::{path::Path, time::Duration};
 
 use mailrook_admin_api::{Finding, ServerStatus, Severity, Subsystem};
 use mailrook_health::{
-    LoginSettings, catch_ups, certificate_infos, cluster_secret_problem, failed_orders,
-    failing_catch_up, foreign_cluster_problems, garbage_problems, job_problem, latency_problem,
-    link_problems, logged_error_problem, memory_problems, missing_ldap_users, node_memory,
-    refused_ldap_users, repair_problem, stalled_maintenance,
+    LoginSettings, catch_ups, certificate_infos, cluster_secret_problem, default_gateways,
+    failed_orders, failing_catch_up, foreign_cluster_problems, forwarder_problem, garbage_problems,
+    job_problem, latency_problem, link_problems, logged_error_problem, memory_problems,
+    missing_ldap_users, node_memory, refused_ldap_users, repair_problem, stalled_maintenance,
 };
 use mailrook_hooks::HookStatus;
 use mailrook_sender::{BackendTransport, PausedProvider, RelayDenial};
@@ -111,6 +111,9 @@ impl RunningServer {
                 .take(PAUSES_REPORTED_MAX)
                 .map(|provider| throttled(host, &provider)),
         );
+        let front = self.acceptors.front();
+        let suspects = front.forwarders().suspects(&default_gateways());
+        problems.extend(forwarder_problem(&self.config.read(), &suspects));
         let spool = self.config.read().local.spool.clone();
         problems.extend(spool_problems(host, &spool, &self.spool_health.read()));
         problems.extend(self.unusable_files.read().clone());

@@ -24,6 +24,12 @@ use crate::{
 
 impl SessionDriver {
     pub(super) async fn on_mail(&mut self, mail: MailCommand) -> Result<(), SmtpSessionEnd> {
+        if self.endpoint.service == SmtpServiceKind::Mx
+            && let Some(ip) = self.ip()
+        {
+            let hello = self.hello.as_ref().map_or("", HelloName::as_str);
+            self.shared.forwarders.record(ip, hello);
+        }
         self.refresh_user().await?;
         self.reset_rights();
         if let (Some(outgoing), Some(user)) = (&self.shared.outgoing, &self.user) {

@@ -674,7 +674,7 @@ impl Client {
         };
         let router = site.router.clone();
         let serving = tokio::spawn(async move {
-            crate::serve_connection(connection, router, &SessionRegistry::new()).await;
+            crate::serve_connection(connection, None, router, &SessionRegistry::new()).await;
         });
         Client {
             stream: client,

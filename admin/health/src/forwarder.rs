@@ -1,0 +1,89 @@
+//! Warning about a forwarder that hides the addresses of the clients of port 25.
+
+use std::{
+    fs::File,
+    io::{Read, read_to_string},
+    net::IpAddr,
+};
+
+use mailrook_admin_api::{Finding, Severity, Subsystem};
+use mailrook_config::Config;
+use mailrook_net::IpNetwork;
+
+/// Maximum read from a routing table. A container has a few routes, but a router may have a million.
+const ROUTES_BYTES_MAX: u64 = 64 * 1_024;
+
+/// Reports the first suspect that the configuration does not list as an SMTP client.
+pub fn forwarder_problem(config: &Config, suspects: &[IpAddr]) -> Option<Finding> {
+    let ip = suspects.iter().find(|ip| !is_listed(config, **ip))?;
+    let is_trusted = config
+        .filter
+        .trusted
+        .iter()
+        .any(|network| network.0.contains(*ip));
+    let effect = match is_trusted {
+        true => "forged mail bypasses the spam filter",
+        false => "SPF, block lists and rate limits check the wrong address",
+    };
+    let found = format!("Port 25 seems to see only a forwarder's address, {ip}, so {effect}.");
+    let advice = "Preserve client addresses: use host networking, or the PROXY protocol with \
+                  connections.proxies. If this is a mail gateway or an application, add it to \
+                  [[smtp_client]]. The warning ends after a restart, or a day without such mail.";
+    let finding = Finding::new(Severity::Warning, "node", &config.hostname, found);
+    Some(finding.with_advice(advice).in_subsystem(Subsystem::Filter))
+}
+
+/// Returns this host's default gateways; in a container, the addresses of the bridge.
+pub fn default_gateways() -> Vec<IpAddr> {
+    let read = |path: &str| {
+        File::open(path)
+            .and_then(|file| read_to_string(file.take(ROUTES_BYTES_MAX)))
+            .unwrap_or_default()
+    };
+    let routes = read("/proc/net/route") + "\n" + &read("/proc/net/ipv6_route");
+    routes.lines().filter_map(default_gateway).collect()
+}
+
+/// Parses a line of either routing table. The kernel prints IPv4 addresses in host byte order.
+fn default_gateway(route: &str) -> Option<IpAddr> {
+    let fields: Vec<&str> = route.split_whitespace().collect();
+    match fields[..] {
+        [_, "00000000", hop, ..] => Some(IpAddr::from(
+            u32::from_str_radix(hop, 16).ok()?.to_ne_bytes(),
+        )),
+        [_, "00", _, _, hop, ..] => Some(IpAddr::from(
+            u128::from_str_radix(hop, 16).ok()?.to_be_bytes(),
+        )),
+        _ => None,
+    }
+}
+
+/// True if the administrator has listed the address. The default of `filter.trusted` does not count.
+fn is_listed(config: &Config, ip: IpAddr) -> bool {
+    let clients = config.smtp_client.iter().flat_map(|entry| &entry.networks);
+    let relays = config.relay.iter().flat_map(|entry| &entry.networks);
+    let trusted = config.filter.trusted.iter();
+    let trusted = trusted.filter(|network| !IpNetwork::loopback().contains(&network.0));
+    clients
+        .chain(relays)
+        .chain(trusted)
+        .any(|network| network.0.contains(ip))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_gateways_are_read_from_both_routing_tables() {
+        let hop = u32::from_ne_bytes([172, 17, 0, 1]);
+        let zero = "0".repeat(32);
+        let routes = format!(
+            "Iface\tDestination\tGateway\neth0\t00000000\t{hop:08X}\t0003\neth0\t000011AC\t00000000\t0001\n\
+             {zero} 00 {zero} 00 fd000000000000000000000000000001 00000400 eth0\n"
+        );
+        let found = routes.lines().filter_map(default_gateway);
+        let found: Vec<String> = found.map(|ip| ip.to_string()).collect();
+        assert_eq!(found, ["172.17.0.1", "fd00::1"]);
+    }
+}
