@@ -18,11 +18,7 @@ const LISTS: [(&str, &str); 2] = [
 
 pub(super) async fn examine(site: &SiteFacts) -> Vec<Finding> {
     let mut findings = Vec::new();
-    if site.smart_host.is_some() {
-        // Receivers see only the relay host's address, which is its operator's responsibility. Our
-        // own address may well be listed as a dial-up range.
-        return findings;
-    }
+    let addresses = site.outbound_addresses(None);
     for (zone, place) in LISTS {
         let zone = DnsName::parse(zone).expect("the zones in LISTS are valid DNS names");
         let list = DnsList {
@@ -30,7 +26,7 @@ pub(super) async fn examine(site: &SiteFacts) -> Vec<Finding> {
             weights: BTreeMap::new(),
             default_weight: Some(1),
         };
-        for address in &site.sources.addresses {
+        for address in &addresses {
             let said = check_address(&*site.dns, &list, *address).await;
             findings.extend(judge(&list.zone, place, *address, said));
         }

@@ -28,12 +28,16 @@ pub(super) async fn examine(site: &SiteFacts) -> Vec<Finding> {
         return notes.into_findings();
     };
     let mut findings = judge_hostname(site, &name, &ResolvedAddresses::of(&*site.dns, &name).await);
-    if site.smart_host.is_some() {
-        return findings;
-    }
-    for address in &site.sources.addresses {
-        let called = check_reverse_dns(&*site.dns, *address).await;
-        findings.extend(judge_reverse(&name, *address, &called));
+    for address in site.outbound_addresses(None) {
+        let helo = (site.route_sources.iter())
+            .find(|source| source.address == address)
+            .and_then(|source| DnsName::parse(source.helo.as_ref()?.as_str()).ok());
+        let called = check_reverse_dns(&*site.dns, address).await;
+        findings.extend(judge_reverse(
+            helo.as_ref().unwrap_or(&name),
+            address,
+            &called,
+        ));
     }
     findings
 }

@@ -31,6 +31,7 @@ mod published_records;
 mod queue;
 mod relay;
 mod reports;
+mod route_sources;
 mod scrub;
 mod site;
 mod smtp_clients;

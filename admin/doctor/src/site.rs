@@ -18,7 +18,11 @@ use mailrook_routing::mta_sts::{HttpsPolicyFetcher, MtaStsPolicyFetcher};
 use mailrook_types::{Domain, NodeRole};
 use rustls::{RootCertStore, pki_types::CertificateDer};
 
-use super::{OrderedName, smtp_clients, spam_filter};
+use super::{
+    OrderedName,
+    route_sources::{self, RouteSource},
+    smtp_clients, spam_filter,
+};
 
 /// Names, addresses and certificate of this mail server, as input to the checks.
 pub struct SiteFacts {
@@ -31,6 +35,8 @@ pub struct SiteFacts {
     pub names: BTreeSet<DnsName>,
     /// Source addresses of outbound mail, as remote hosts see them.
     pub sources: SourceAddresses,
+    /// Source addresses that routes set.
+    pub route_sources: Vec<RouteSource>,
     /// Relay host for all outbound mail without a specific route. If it is set, other remote hosts
     /// never see the source addresses.
     pub smart_host: Option<String>,
@@ -172,6 +178,7 @@ impl SiteFacts {
                 .collect(),
             sources: SourceAddresses::find(&config.outgoing.source_addresses, &hostname, &*dns)
                 .await,
+            route_sources: route_sources::find(&config.outgoing),
             smart_host: config.outgoing.smart_host().map(ToString::to_string),
             reports_from: config.reports.from.as_ref().map(|from| from.domain.clone()),
             spam_filter: spam_filter::in_use(config),

@@ -22,12 +22,15 @@ pub(super) async fn examine(site: &SiteFacts, domain: &Domain) -> Vec<Finding> {
     let host = DnsName::parse(site.hostname.as_str()).unwrap_or(DnsName::root());
     let authenticator = MessageAuthenticator::new(Arc::clone(&site.dns), host);
     let sender = ReversePath::Address(sender);
-    if let Some(smart_host) = &site.smart_host {
+    let addresses = site.outbound_addresses(Some(domain));
+    if let Some(smart_host) = &site.smart_host
+        && addresses.is_empty()
+    {
         let spf = authenticator.check_spf(NOBODYS, site.hostname.as_str(), &sender);
         return judge_relayed(domain, smart_host, &spf.await);
     }
     let mut findings = Vec::new();
-    for address in &site.sources.addresses {
+    for address in &addresses {
         let spf = authenticator
             .check_spf(*address, site.hostname.as_str(), &sender)
             .await;

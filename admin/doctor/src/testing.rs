@@ -52,6 +52,7 @@ impl Test {
                 translated: false,
             },
             is_store_only: false,
+            route_sources: Vec::new(),
             smart_host: None,
             reports_from: None,
             spam_filter: None,

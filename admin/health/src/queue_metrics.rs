@@ -59,7 +59,11 @@ impl QueueMetrics {
     /// Adds the queue metrics of the shards that this node leads, omitting shards that time out.
     pub async fn add(&self, page: &mut MetricsPage, store: &LocalNode) {
         let led = self.look(store).await;
-        add_summaries(page, &led.summaries.shards, Timestamp::now());
+        let next_hops = self
+            .sender
+            .as_ref()
+            .map_or(0, QueueRunnerHandle::next_hops_in_backoff);
+        add_summaries(page, &led.summaries.shards, next_hops, Timestamp::now());
         add_undeliverable(page, &led.undeliverable);
         if let Some(sender) = &self.sender {
             add_sender(page, sender.metrics());
@@ -91,7 +95,12 @@ impl QueueMetrics {
     }
 }
 
-fn add_summaries(page: &mut MetricsPage, shards: &[(ShardId, QueueSummary)], now: Timestamp) {
+fn add_summaries(
+    page: &mut MetricsPage,
+    shards: &[(ShardId, QueueSummary)],
+    next_hops_in_backoff: usize,
+    now: Timestamp,
+) {
     let mut add = |name: &str, help: &str, value: &dyn Fn(&QueueSummary) -> u64| {
         let values = shards
             .iter()
@@ -138,8 +147,8 @@ fn add_summaries(page: &mut MetricsPage, shards: &[(ShardId, QueueSummary)], now
     page.one(
         MetricKind::Gauge,
         "queue_destinations_in_backoff",
-        "Unreachable destinations in backoff, counted once per shard.",
-        resting,
+        "Unreachable destinations in backoff, counted once per shard, or per node if routes depend on the sender.",
+        resting + next_hops_in_backoff,
     );
 }
 
@@ -280,6 +289,7 @@ mod tests {
         add_summaries(
             &mut page,
             &[(ShardId(3), summary.clone()), (ShardId(4), summary)],
+            1,
             now,
         );
         let text = page.into_text();
@@ -287,7 +297,7 @@ mod tests {
             "mailrook_queue_messages{shard=\"3\"} 7\nmailrook_queue_messages{shard=\"4\"} 7\n",
             "mailrook_queue_oldest_age_seconds{shard=\"3\"} 60\n",
             "mailrook_queue_destination_jobs{destination=\"d49.test\"} 98\n",
-            "mailrook_queue_destinations_in_backoff 2\n",
+            "mailrook_queue_destinations_in_backoff 3\n",
         ] {
             assert!(text.contains(line), "{line:?} is not in {text}");
         }

@@ -18,7 +18,7 @@ use crate::{
 const USER: &str = "ann@a.test";
 const PASSWORD: &str = "correct horse battery";
 
-/// SMTP server on loopback that accepts all mail and records the recipients.
+/// SMTP server on loopback that records the recipients, and accepts all but `throttled@`.
 struct Sink {
     port: u16,
     recipients: Arc<Mutex<Vec<String>>>,
@@ -55,6 +55,9 @@ fn serve(mut stream: &TcpStream, recipients: &Mutex<Vec<String>>) -> std::io::Re
     stream.write_all(b"220 sink.test\r\n")?;
     while let Some(line) = lines.next() {
         if let Some(to) = line.strip_prefix("RCPT TO:<") {
+            if to.starts_with("throttled@") {
+                return stream.write_all(b"421 4.7.28 unusual rate\r\n");
+            }
             let to = to.trim_end_matches('>').to_owned();
             recipients.lock().unwrap().push(to);
         } else if line == "DATA" {
@@ -91,6 +94,27 @@ fn expect_json(node: &Node, command: &str, pointer: &str, expected: Value) {
         let shown = node.json(&arguments)?;
         let is_expected = shown.pointer(pointer) == Some(&expected);
         is_expected.then_some(()).ok_or(shown.to_string())
+    });
+}
+
+#[test]
+fn status_reports_a_throttling_provider() {
+    let (sink, mut machines) = (Sink::start(), Machines::new(1));
+    machines.nodes[0].configure(&failing_dns());
+    machines.nodes[0].configure(&format!(
+        "[[outgoing.route]]\ndomain = \"*\"\nhost = \"127.0.0.1\"\nport = {}\n",
+        sink.port
+    ));
+    machines.start(1);
+    let node = &machines.nodes[0];
+    node.done(&["domain", "add", "a.test"]);
+    let added = node.run_typing(&["account", "add", USER, "--password-stdin"], PASSWORD);
+    assert_eq!(added.0, 0, "{added:?}");
+    submit(&mut log_in(node), &["throttled@x.test"]);
+    until("the status reports the pause", || {
+        let status = node.run(&["status"]).1;
+        let is_reported = status.contains("is throttling mail") && status.contains("4.7.28");
+        is_reported.then_some(()).ok_or(status)
     });
 }
 

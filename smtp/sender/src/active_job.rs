@@ -1,6 +1,9 @@
 //! A delivery job in flight, from its claim until its worker receives the result.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use mailrook_store_api::{
     JobReportWithDsn, StoreError,
@@ -22,6 +25,9 @@ use crate::{
     shaping::{POSTPONED_STATUS, Postponement, Turn, replies},
     shard_worker::FinishedJob,
 };
+
+/// Time for which an expired job may wait for the turn of its last attempt.
+const LAST_TURN_WAIT_MAX: Duration = Duration::from_secs(86_400);
 
 /// A delivery job in flight. Dropping it always notifies its worker.
 pub(crate) struct ActiveJob {
@@ -67,7 +73,7 @@ impl ActiveJob {
         self.finish(shared, &results, None).await;
     }
 
-    /// Defers all recipients until their turn is near. Expiry and delay DSNs apply as usual.
+    /// Defers all recipients until their turn is near. A delay DSN depends only on the age.
     pub(crate) async fn postpone(mut self, shared: &Arc<RunnerState>, postponement: Postponement) {
         self.postponed_until = Some(postponement.until);
         self.defer(shared, postponement.status).await;
@@ -85,14 +91,17 @@ impl ActiveJob {
         if let Some(until) = self.postponed_until {
             return until.min(job.envelope.expires.max(scheduled));
         }
+        let schedule = &shared.settings.retry_schedule;
+        let age = now.saturating_since(job.envelope.received);
+        let tries = schedule.tries_within(job.attempts.saturating_add(1), age);
+        let scheduled = scheduled.min(now.saturating_add(schedule.retry_delay(job.id, tries)));
         let was_postponed = (job.recipients.iter())
             .filter_map(|(_, to)| to.last_diagnostic.as_deref())
             .any(|text| DeliveryDiagnostic::parse(text).status == POSTPONED_STATUS);
         if !was_postponed && replies::find_throttling(results).is_none() {
             return scheduled;
         }
-        let first = shared.settings.retry_schedule.retry_delay(job.id, 1);
-        let age = now.saturating_since(job.envelope.received);
+        let first = schedule.retry_delay(job.id, 1);
         scheduled.min(now.saturating_add(first.max(age / 4)))
     }
 
@@ -106,7 +115,9 @@ impl ActiveJob {
         self.turn = None;
         let results =
             &*crate::journal_retry::defer_failures(self.attempt.job.envelope.origin, results);
-        shared.metrics.count_results(&results.results);
+        if self.postponed_until.is_none() {
+            shared.metrics.count_results(&results.results);
+        }
         if let Some(policies) = &shared.settings.sender_policies {
             let is_bounce = |result: &&DeliveryResult| matches!(result, DeliveryResult::Refused(_));
             let bounces = results.results.iter().filter(is_bounce).count();
@@ -116,7 +127,11 @@ impl ActiveJob {
         // age.
         let expires = &mut self.attempt.job.envelope.expires;
         *expires = expires.saturating_add(Timestamp::unconfirmed_jump());
-        let (job, now) = (&self.attempt.job, Timestamp::now());
+        let now = Timestamp::now();
+        if self.postponed_until.is_some() && now >= *expires {
+            *expires = expires.saturating_add(LAST_TURN_WAIT_MAX);
+        }
+        let job = &self.attempt.job;
         let (settings, claim) = (&shared.settings, self.claim);
         let evaluate = |last_resort: &LastResort| {
             evaluate_attempt(settings, job, claim, results, now, rest, last_resort)

@@ -303,7 +303,10 @@ impl DestinationConnection {
                 break;
             };
             let mut clearance = Clearance::default();
+            let mut window_slot = None;
             if let Some(lane) = &self.lane {
+                let initial = self.dispatcher.connections_max(&self.destination);
+                window_slot = lane.enter_window(initial).await;
                 clearance = lane.clearance().await;
                 if !clearance.admits(active_job.turn.as_ref()) {
                     self.pace(lane, active_job);
@@ -338,6 +341,7 @@ impl DestinationConnection {
                 return active_job.finish(shared, &results, None).await;
             };
             let is_throttled = self.record_attempt(shared, clearance, &results).await;
+            drop(window_slot);
             active_job.finish(shared, &results, None).await;
             messages += 1;
             let is_awaited = limit.is_some_and(ConnectionLimit::is_contended);

@@ -103,7 +103,9 @@ impl DestinationRecovery {
         if job.state != DeliveryJobState::Waiting || job.due <= now || job.attempts == 0 {
             return false;
         }
-        let wait = schedule.retry_delay(job.id, job.attempts);
+        let age_when_due = job.due.saturating_since(job.received);
+        let next_try = schedule.tries_within(job.attempts.saturating_add(1), age_when_due);
+        let wait = schedule.retry_delay(job.id, (next_try - 1).max(1));
         let tried = job.due.0.saturating_sub(millis(wait));
         let all = self.reachable.lock();
         let is_back = |place: &str| {

@@ -301,6 +301,12 @@ impl QueueRunnerHandle {
         &self.0.metrics
     }
 
+    /// Number of next hops that this node knows to be in backoff, apart from the queue's destinations.
+    pub fn next_hops_in_backoff(&self) -> usize {
+        let shaper = self.0.settings.shaper.as_ref();
+        shaper.map_or(0, |shaper| shaper.next_hops_in_backoff())
+    }
+
     /// Number of claimed jobs whose results have not been stored yet.
     pub fn active_jobs(&self) -> usize {
         self.0.active_jobs.load(Ordering::Relaxed)

@@ -41,6 +41,19 @@ impl RetrySchedule {
         wait - wait * part / (10 * 256)
     }
 
+    /// Limits `tries` to the number of attempts that the schedule allows within `age`. The store
+    /// also counts postponements, which must not lengthen the delays.
+    pub(crate) fn tries_within(&self, tries: u32, age: Duration) -> u32 {
+        let mut earliest = Duration::ZERO;
+        for (done, wait) in (1..tries).zip(&self.waits) {
+            earliest += *wait * 9 / 10;
+            if age < earliest {
+                return done;
+            }
+        }
+        tries
+    }
+
     /// Upper bound of [`RetrySchedule::retry_delay`].
     #[cfg(test)]
     pub(crate) fn longest_delay(&self) -> Duration {
@@ -97,6 +110,16 @@ mod tests {
         waits.sort();
         waits.dedup();
         assert!(waits.len() > 50, "{}", waits.len());
+    }
+
+    #[test]
+    fn postponements_do_not_advance_the_schedule() {
+        let (schedule, mut age) = (RetrySchedule::default(), Duration::ZERO);
+        for tries in 1..=8 {
+            assert_eq!(schedule.tries_within(tries, age), tries);
+            assert_eq!(schedule.tries_within(tries + 30, age), tries);
+            age += schedule.retry_delay(job(1), tries);
+        }
     }
 
     #[test]

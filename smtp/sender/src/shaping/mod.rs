@@ -6,6 +6,7 @@
 //! - `pacer`: gives a job its turn, or postpones it.
 //! - `backlog`: due times for postponed jobs.
 //! - `connection_limit`: connections per route and provider.
+//! - `window`: concurrent transmissions per provider, if the route has no such limit.
 //!
 //! Delivery to a healthy provider without a rate limit writes nothing, and reads one row per second.
 
@@ -17,6 +18,7 @@ pub(crate) mod replies;
 mod shared_row;
 #[cfg(test)]
 mod tests;
+mod window;
 
 use std::{collections::HashMap, fmt, net::IpAddr, sync::Arc, time::Duration};
 
@@ -110,6 +112,15 @@ impl TrafficShaper {
         let mut paused: Vec<_> = self.paused_rows().into_iter().map(|(_, one)| one).collect();
         paused.sort_by(|a, b| (&a.name, a.source).cmp(&(&b.name, b.source)));
         paused
+    }
+
+    /// Counts the next hops in backoff that this node has had mail for, as it last saw them.
+    pub(crate) fn next_hops_in_backoff(&self) -> usize {
+        let (providers, now) = (self.providers.0.lock(), (self.clock)());
+        providers
+            .values()
+            .map(|provider| provider.row.cached().backoff_count(now))
+            .sum()
     }
 
     /// Rereads the paused providers, which another node may have resumed.

@@ -3,13 +3,17 @@
 //! A job reserves its time in the cluster-wide table. Occasional senders may reserve further ahead
 //! than senders with a backlog, so they get the next free time on any node.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use mailrook_config::MessageRate;
 use mailrook_types::{DeliveryJobId, ShardId, Timestamp, millis};
 use parking_lot::Mutex;
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
+    sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit},
     time::{Instant, sleep, timeout_at},
 };
 
@@ -19,6 +23,7 @@ use super::{
     provider::{Epoch, ProviderState, Throttle},
     replies,
     shared_row::SharedRow,
+    window::TransmissionWindow,
 };
 use crate::{AttemptResults, DeliveryDiagnostic, DeliveryResult, fairness::SenderKey};
 
@@ -53,6 +58,7 @@ pub(crate) struct Lane {
     /// Admits one unused turn per node, so that turns do not pile up behind a slow connection.
     turns: Arc<Semaphore>,
     backlogs: Mutex<HashMap<SenderKey, Backlog>>,
+    window: OnceLock<TransmissionWindow>,
 }
 
 /// Permission to send one message. Drop it when the transmission begins.
@@ -102,7 +108,18 @@ impl Lane {
             rate,
             turns: Arc::new(Semaphore::new(1)),
             backlogs: Mutex::default(),
+            window: OnceLock::new(),
         }
+    }
+
+    /// Waits for a slot in the provider's window, which begins with `initial` slots. Take it before
+    /// the clearance, and keep it until the attempt is recorded.
+    pub(crate) async fn enter_window(&self, initial: usize) -> Option<SemaphorePermit<'_>> {
+        if self.connections.is_some() {
+            return None;
+        }
+        let window = self.window.get_or_init(|| TransmissionWindow::new(initial));
+        window.enter().await
     }
 
     pub(crate) async fn clearance(&self) -> Clearance {

@@ -139,6 +139,13 @@ impl ProviderState {
             .map(|(_, cause)| cause.clone())
     }
 
+    pub(super) fn backoff_count(&self, now: Timestamp) -> usize {
+        self.backoffs
+            .values()
+            .filter(|(until, _)| now < *until)
+            .count()
+    }
+
     pub(super) fn back_off(
         &mut self,
         next_hop: &str,

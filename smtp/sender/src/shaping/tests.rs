@@ -18,7 +18,7 @@ use crate::{
 const MINUTE: Duration = Duration::from_secs(60);
 
 struct Site {
-    /// Each node with its connections.
+    /// Each node with its connections, to many domains of the provider.
     nodes: Vec<(TrafficShaper, Semaphore)>,
     store: MemoryCluster,
     route: OutboundRoute,
@@ -44,7 +44,7 @@ impl Site {
         let node = |_| {
             let mut shaper = TrafficShaper::new(Arc::new(store.clone()), MINUTE);
             shaper.clock = Arc::new(move || start.saturating_add(began.elapsed()));
-            (shaper, Semaphore::new(20))
+            (shaper, Semaphore::new(200))
         };
         let nodes = (0..3).map(node).collect();
         let route = OutboundRoute {
@@ -89,6 +89,7 @@ impl Site {
         loop {
             let (lane, (shaper, connections)) = (self.lane(node), &self.nodes[node]);
             let connection = connections.acquire().await.unwrap();
+            let connection = (connection, lane.enter_window(20).await);
             let clearance = lane.clearance().await;
             if clearance.admits(turn.take().as_ref()) {
                 let results = AttemptResults::all(1, &self.transmit());

@@ -118,10 +118,26 @@ async fn mail_above_the_rate_is_postponed_until_its_turn() {
 }
 
 #[tokio::test]
+async fn expired_mail_waits_for_the_turn_of_its_last_attempt() {
+    let (mut world, rig) = (World::new().await, Rig::new());
+    world.host(1, Manners::default()).await;
+    let (runner, _) = start(&world, &rig, &["domain = 'remote.test'\nrate = '1/h'"]);
+    assert_eq!(attempt(&rig, &["a@remote.test"]).await, 0);
+    let mut expired = rig.mail(&["b@remote.test"]);
+    expired.envelope.expires = Timestamp::now();
+    rig.store.enqueue(expired, None, None).await.unwrap();
+    assert_eq!(attempt(&rig, &["c@remote.test"]).await, 2);
+    let handle = runner.handle();
+    for counter in [&handle.metrics().notices, &handle.metrics().deferred] {
+        assert_eq!(counter.load(std::sync::atomic::Ordering::Relaxed), 0);
+    }
+}
+
+#[tokio::test]
 async fn next_hop_backs_off_although_routes_depend_on_the_sender() {
     let (mut world, rig) = (World::new().await, Rig::new());
     world.host(1, says(&[("hello", "421 4.3.2 down")])).await;
-    let _node = start(
+    let (runner, _) = start(
         &world,
         &rig,
         &["sender = 'other.test'\nhelo = 'other.test'"],
@@ -129,6 +145,7 @@ async fn next_hop_backs_off_although_routes_depend_on_the_sender() {
     assert_eq!(attempt(&rig, &["a@remote.test"]).await, 1);
     assert_eq!(attempt(&rig, &["b@remote.test"]).await, 2);
     assert_eq!(world.heard(&["hello"]).len(), 1);
+    assert_eq!(runner.handle().next_hops_in_backoff(), 1);
     retry_providers(&rig.store).await.unwrap();
     assert!(attempt(&rig, &["c@remote.test"]).await < 3);
 }
