@@ -180,7 +180,7 @@ fn strikes_the_leader(fault: fn(usize) -> Fault, lasts: Duration) {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn cluster_survives_a_leader_whose_inbound_packets_are_dropped() {
     strikes_the_leader(Fault::Deafen, SILENT);
 }
@@ -568,7 +568,7 @@ fn catch_up_progress_of_a_new_replica_shows_in_every_status() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn node_catches_up_over_a_narrow_link() {
     let mut cluster = Cluster::start(ClusterOptions {
         accounts: 4,

@@ -9,7 +9,7 @@ use std::{
 use crate::harness::outcome;
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn generated_requests_get_documented_responses() {
     run_script("conformance.py");
 }

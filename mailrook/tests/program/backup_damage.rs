@@ -300,7 +300,7 @@ fn damaged_backup_file_is_reported_spares_other_mail_and_is_repaired() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn backup_is_complete_again_after_lost_packs_new_disk_or_new_key() {
     let mut site = Site::start();
 

@@ -215,7 +215,7 @@ impl Site {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn accounts_restore_to_every_listed_moment_after_cluster_changes() {
     let seeds: Vec<usize> = match (
         env::var("MAILROOK_BACKUP_SEED"),

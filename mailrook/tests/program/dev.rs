@@ -124,7 +124,7 @@ fn dev_server_keeps_accounts_and_aliases_across_a_kill() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn restarted_dev_cluster_keeps_its_node_addresses_and_accounts() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().to_str().unwrap();
@@ -194,7 +194,7 @@ fn dev_cluster_restarts_a_killed_node() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn dev_cluster_shutdown_also_stops_manually_started_nodes() {
     let dev = Dev::start(&["--nodes", "3"], &[]);
     let begun = Instant::now();

@@ -628,7 +628,7 @@ fn restore_finds_a_renamed_account_and_recreates_its_aliases() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn empty_restore_suggests_the_deleted_since_option() {
     let mut machines = Machines::new(1);
     let [backup, key] =

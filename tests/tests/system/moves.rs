@@ -383,7 +383,7 @@ fn moves_are_planned_paused_shown_and_cancelled() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn invalid_move_requests_are_refused_with_a_reason() {
     let node = cluster();
     let user = node.account(0).user.clone();

@@ -113,7 +113,7 @@ fn count_files(folder: &Path) -> usize {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn ten_years_of_backups_leave_no_more_files_than_two() {
     const STEP_DAYS: i64 = 20;
     const FOLDERS: [&str; 7] = [

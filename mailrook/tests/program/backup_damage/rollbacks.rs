@@ -86,7 +86,7 @@ fn rollback_starts_a_timeline_and_keeps_both_histories() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn rollback_of_a_cluster_keeps_both_histories() {
     check_rollback(Site::start());
 }
@@ -170,7 +170,7 @@ fn clone_is_reported_and_never_supersedes_the_original() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn second_recovery_from_another_replica_gets_its_own_timeline() {
     let mut site = Site::start_on(Machines::new(3));
     for at in [1, 2] {

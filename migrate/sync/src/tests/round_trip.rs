@@ -51,7 +51,7 @@ async fn cyrus_account_moves_in_and_back() {
 }
 
 #[tokio::test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 async fn courier_account_moves_in_and_back() {
     let names = Names {
         prefix: "INBOX.",

@@ -4,7 +4,7 @@ use super::alone;
 use super::balanced::lead_clients_to_nodes_that_work;
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn nginx_routes_clients_to_healthy_nodes() {
     let _turn = alone();
     lead_clients_to_nodes_that_work(|balancer, cluster| {

@@ -6,7 +6,7 @@ use super::alone;
 use super::moving::{Mover, configure, folder, leave_nodes_that_fail, text};
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn ucarp_moves_virtual_ips_off_failed_nodes() {
     let _turn = alone();
     leave_nodes_that_fail(|cluster, node| {

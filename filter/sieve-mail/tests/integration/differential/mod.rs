@@ -52,7 +52,7 @@ fn edited_headers_and_sent_mail_match_pigeonhole() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn damaged_scripts_compile_only_if_pigeonhole_compiles_them() {
     let kinds = compare(Mode::Syntax, 200);
     assert!(kinds.contains("compile") && kinds.contains("accepted"));

@@ -321,7 +321,7 @@ async fn confirmations_move_with_the_account() {
 
 /// The kept replies of an operation sequence can exceed the size of a log entry.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 async fn cached_replies_longer_than_an_entry_move_with_the_account() {
     let cluster = Cluster::new(1).await;
     let client = cluster.client(cluster.ids()[0]);

@@ -158,7 +158,7 @@ fn an_old_copy_of_a_disk_loses_nothing() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn clocks_that_jump_on_all_nodes_leave_no_trace() {
     log();
     // Seed 2 has two shards.
@@ -169,7 +169,7 @@ fn clocks_that_jump_on_all_nodes_leave_no_trace() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn a_run_is_a_function_of_its_seed() {
     // Seed 3 has five nodes, and seed 4 has three nodes with two shards.
     let first = if is_long() { 3 } else { 4 };
@@ -189,7 +189,7 @@ const GROWTH_MAX: f64 = 1.2;
 
 /// `MAILROOK_SIM_NODES=3,12,48` prints the traffic of clusters of these sizes instead.
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn a_node_sends_no_more_in_a_larger_cluster() {
     log();
     let measure = |nodes: u64| {
@@ -256,7 +256,7 @@ fn reading_without_a_barrier_is_caught() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn forgetting_a_vote_is_caught() {
     caught(
         Some(FaultInjection::ForgetVote),
