@@ -31,6 +31,7 @@ mod fronts;
 mod harness;
 mod health;
 mod incidents;
+mod interop;
 mod lifecycle;
 mod load;
 mod mail;
