@@ -3,6 +3,7 @@
 //! Private keys are stored in the directory, and no request returns them.
 
 use mailrook_admin_api::{AdminReply, AdminRequest, DkimKey, DkimKeyKind, DnsRecord};
+use mailrook_dns::Resolve;
 use mailrook_doctor::{examine_key, is_key_published};
 use mailrook_mailauth::{
     DkimAlgorithm, DkimKeyError, DkimKeyState, DkimSelectorKey, DomainDkimKeys,
@@ -45,6 +46,33 @@ fn algorithm_of(kind: DkimKeyKind) -> DkimAlgorithm {
     }
 }
 
+/// Requires the DNS to have the imported key, and retires the active keys that it lacks.
+pub(super) async fn confirm_import(
+    dns: &dyn Resolve,
+    domain: &Domain,
+    keys: &mut DomainDkimKeys,
+    selector: &str,
+    now: Timestamp,
+) -> Result<(), AdminError> {
+    let mut active = keys.keys().to_vec();
+    active.retain(|key| key.state == DkimKeyState::Active);
+    for key in active {
+        let is_published = is_key_published(dns, domain, &key).await;
+        if key.selector.eq_ignore_ascii_case(selector) && is_published != Some(true) {
+            return Err(AdminError::Refused(format!(
+                "cannot find this key, and no other, in the DNS at {}: check the selector \
+                 and the file. To skip this check, use --unseen",
+                key.record_name(domain)
+            )));
+        }
+        // The keys that came with the domain would add signatures that nobody can verify.
+        if is_published == Some(false) {
+            keys.retire(&key.selector, now)?;
+        }
+    }
+    Ok(())
+}
+
 impl From<DkimKeyError> for AdminError {
     fn from(error: DkimKeyError) -> AdminError {
         let text = error.to_string();
@@ -71,7 +99,9 @@ impl RequestHandler {
                 selector,
             } => {
                 self.known_domain(&domain).await?;
-                self.create_keys(&domain, &algorithms, selector.as_deref())
+                let _turn = self.dkim_lock.lock().await;
+                let before = self.keys(&domain).await?;
+                self.create_keys(before, &algorithms, selector.as_deref())
                     .await
             }
             AdminRequest::DkimImport {
@@ -131,11 +161,13 @@ impl RequestHandler {
     }
 
     async fn create_first_keys(&self, domain: &Domain) -> Result<(), AdminError> {
-        if !self.keys(domain).await?.keys().is_empty() {
+        let _turn = self.dkim_lock.lock().await;
+        let before = self.keys(domain).await?;
+        if !before.keys().is_empty() {
             return Ok(());
         }
         let both = [DkimKeyKind::Rsa, DkimKeyKind::Ed25519];
-        self.create_keys(domain, &both, None).await?;
+        self.create_keys(before, &both, None).await?;
         Ok(())
     }
 
@@ -175,10 +207,10 @@ impl RequestHandler {
     }
 
     /// Generates DKIM keys. A new key is active at once if no key of its algorithm is active;
-    /// otherwise it stays inactive until it is activated.
+    /// otherwise it stays inactive until it is activated. The caller holds `dkim_lock`.
     async fn create_keys(
         &self,
-        domain: &Domain,
+        before: DomainDkimKeys,
         kinds: &[DkimKeyKind],
         selector: Option<&str>,
     ) -> AdminResult {
@@ -187,8 +219,6 @@ impl RequestHandler {
                 "specify one or two key algorithms".to_owned(),
             ));
         }
-        let _turn = self.dkim_lock.lock().await;
-        let before = self.keys(domain).await?;
         let mut keys = before.clone();
         let now = Timestamp::now();
         for kind in kinds {
@@ -235,22 +265,7 @@ impl RequestHandler {
                 .examined()
                 .await
                 .map_err(AdminError::Unavailable)?;
-            let mut active = keys.keys().to_vec();
-            active.retain(|key| key.state == DkimKeyState::Active);
-            for key in active {
-                let is_published = is_key_published(&*examined.site.dns, domain, &key).await;
-                if key.selector.eq_ignore_ascii_case(selector) && is_published != Some(true) {
-                    return Err(AdminError::Refused(format!(
-                        "cannot find this key, and no other, in the DNS at {}: check the selector \
-                         and the file. To skip this check, use --unseen",
-                        key.record_name(domain)
-                    )));
-                }
-                // The keys that came with the domain would add signatures that nobody can verify.
-                if is_published == Some(false) {
-                    keys.retire(&key.selector, now)?;
-                }
-            }
+            confirm_import(&*examined.site.dns, domain, &mut keys, selector, now).await?;
         }
         let _turn = self.dkim_lock.lock().await;
         self.store_keys(&before, &keys).await?;

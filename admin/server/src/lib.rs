@@ -14,6 +14,7 @@ mod admin_listener;
 mod admin_service;
 mod administrators;
 mod app_passwords;
+mod apply;
 mod audit;
 mod authenticator;
 mod auto_rebalance;
@@ -88,8 +89,8 @@ pub use migration::MigrationHost;
 pub use node_addresses::{NODE_ADDRESSES_TICK, NodeAddresses};
 pub use node_name::find_node;
 pub use queue::{
-    HOLD_REVIEW_TICK, ShardQueueSummaries, expiring_hold_problems, quarantine_problem,
-    queue_status, undeliverable_backlog, undeliverable_totals,
+    HOLD_REVIEW_TICK, ShardQueueSummaries, expiring_hold_problems, is_expiry_announced,
+    quarantine_problem, queue_status, undeliverable_backlog, undeliverable_totals,
 };
 pub use quota::{QUOTA_SWEEP_TICK, QuotaSummary, QuotaSweeper, quota_summary};
 pub use records::{PublicSite, mx_hosts};

@@ -6,7 +6,7 @@ use mailrook_admin_cluster::{UPGRADE_TICK, UpgradeTimer};
 use mailrook_admin_server::{
     AUTO_REBALANCE_TICK, AutoRebalancer, DKIM_ROTATION_TICK, FORWARDING_SWEEP_TICK,
     HOLD_REVIEW_TICK, NODE_ADDRESSES_TICK, QUOTA_SWEEP_TICK, QuotaSweeper, REPORT_COLLECTION_TICK,
-    RequestHandler,
+    RequestHandler, is_expiry_announced,
 };
 use mailrook_cluster::RaftRole;
 use mailrook_cluster::simulation::run_blocking;
@@ -202,7 +202,12 @@ async fn expire_undeliverable(
         tracer: running.tracer.clone(),
         bytes_max: running.config.read().outgoing.undeliverable_size_max.0,
     };
-    expiry.run(confirmed_now()).await
+    let now = confirmed_now();
+    // At time zero no mail is old, so only the size limit applies.
+    let is_announced = is_expiry_announced(client, now).await?;
+    expiry
+        .run(if is_announced { now } else { Timestamp(0) })
+        .await
 }
 
 /// Returns the time without a recent jump of the clock, which must not expire mail.

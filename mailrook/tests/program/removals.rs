@@ -57,7 +57,14 @@ fn queue_changes_spare_the_other_recipients_of_a_job() {
     let release = format!("queue release {id} --recipient alice@example.test");
     check(node, &release, 1, &["not queued for alice@"]).unwrap();
     let redirect = format!("queue redirect {id} alice@example.test");
-    check(node, &redirect, 0, &["1 job redirected"]).unwrap();
+    check(
+        node,
+        &redirect,
+        0,
+        &["1 job redirected", "stays in quarantine"],
+    )
+    .unwrap();
+    check(node, "queue release --reason rule", 0, &["1 job released"]).unwrap();
     until("the redirected mail is delivered", || {
         check(node, "queue summary", 0, &["Nothing is queued"])
     });

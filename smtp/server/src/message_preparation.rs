@@ -110,6 +110,8 @@ pub(crate) async fn check_authors(
         own.to_mut().extend(found);
         policy::author::check_authors(header, &own).map_err(explain)?;
     }
+    let claimed = Vec::from_iter(policy::author::claimed_addresses(header));
+    policy::check_subaddresses(directory, claimed, &own).await?;
     let checked = policy::author::check_redirected(directory, header, &own).await;
     checked.map_err(explain)
 }

@@ -82,7 +82,9 @@ pub use shared_barrier::{Leadership, SharedBarrier};
 pub use shared_tables::SharedTables;
 pub use sharing_owners::{SHARING_OWNERS_MAX, ShareAudience, SharingOwners};
 pub use stall_observer::{StallObserver, current_stall_observer, with_stall_observer};
-pub use subaddress_owner::{canonical_recipient, subaddress_owner, subaddress_owner_with};
+pub use subaddress_owner::{
+    address_exists, canonical_recipient, subaddress_owner, subaddress_owner_with, subaddress_owners,
+};
 pub use transmission_begin::TransmissionBegin;
 pub use uploaded_files::{UploadError, UploadedFile, UploadedFiles};
 

@@ -1,8 +1,14 @@
 //! Finds the account or alias that a subaddress belongs to, in the order of the directory's resolution.
 
+use std::collections::BTreeMap;
+
+use futures::future::try_join_all;
 use mailrook_types::{Address, RecipientDelimiters};
 
 use crate::{AccountDirectory, StoreError};
+
+/// Number of addresses that are looked up concurrently.
+const LOOKUPS_AT_ONCE: usize = 64;
 
 /// Returns the account or alias of which `address` is a subaddress, as `address` spells it. `None` if
 /// there is none, or if `address` exists itself.
@@ -28,18 +34,48 @@ pub async fn subaddress_owner_with(
     address: &Address,
     delimiters: RecipientDelimiters,
 ) -> Result<Option<Address>, StoreError> {
-    if delimiters.splits(address).is_empty() || exists(directory, address).await? {
+    if delimiters.splits(address).is_empty() || address_exists(directory, address).await? {
         return Ok(None);
     }
     let primary = directory.canonical_domain(&address.domain).await?;
     let record = directory.domain_record(&primary).await?;
     let has_backend = record.is_some_and(|record| record.backend.is_some());
     for user in delimiters.in_domain(has_backend).users(address) {
-        if exists(directory, &user).await? {
+        if address_exists(directory, &user).await? {
             return Ok(Some(user));
         }
     }
     Ok(None)
+}
+
+/// Maps subaddresses to their owners, for callers that remove a `+detail` themselves. Empty if that
+/// is the site's only delimiter.
+pub async fn subaddress_owners(
+    directory: &dyn AccountDirectory,
+    mut addresses: Vec<Address>,
+) -> Result<BTreeMap<Address, Address>, StoreError> {
+    let mut owners = BTreeMap::new();
+    addresses.retain(|address| !RecipientDelimiters::ALL.splits(address).is_empty());
+    if addresses.is_empty() {
+        return Ok(owners);
+    }
+    let delimiters = directory.recipient_delimiters().await?;
+    if delimiters == RecipientDelimiters::default() {
+        return Ok(owners);
+    }
+    addresses.sort_unstable();
+    addresses.dedup();
+    for some in addresses.chunks(LOOKUPS_AT_ONCE) {
+        let mut reads = Vec::new();
+        for address in some {
+            reads.push(subaddress_owner_with(directory, address, delimiters));
+        }
+        let found = try_join_all(reads).await?;
+        for (address, owner) in some.iter().zip(found) {
+            owners.extend(owner.map(|owner| (address.clone(), owner)));
+        }
+    }
+    Ok(owners)
 }
 
 /// Returns the address under which access rules know a recipient: in its primary domain, and without
@@ -56,7 +92,11 @@ pub async fn canonical_recipient(
         .unwrap_or(canonical))
 }
 
-async fn exists(directory: &dyn AccountDirectory, address: &Address) -> Result<bool, StoreError> {
+/// True if an account or alias has exactly this address.
+pub async fn address_exists(
+    directory: &dyn AccountDirectory,
+    address: &Address,
+) -> Result<bool, StoreError> {
     let address = directory.canonical_address(address).await?.to_lowercase();
     if directory.account_by_address(&address).await?.is_some() {
         return Ok(true);

@@ -35,7 +35,7 @@ pub enum JobEdit {
     /// Deletes the recipients if they are in an [expiring quarantine](JobHold::is_expiring_quarantine)
     /// that began at or before this time.
     ExpireQuarantine(Timestamp),
-    /// Replaces the recipients, ends their hold and restarts their queue lifetime.
+    /// Replaces the recipients, ends any hold but a quarantine, and restarts their queue lifetime.
     Redirect(Redirection),
 }
 

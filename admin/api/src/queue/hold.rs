@@ -38,6 +38,12 @@ pub struct QueuedHoldInfo {
     pub expires: Option<String>,
 }
 
+impl QueuedHoldInfo {
+    /// End of the detail of an administrator's hold that is not part of an account's ongoing hold or
+    /// lockout, and outlasts its release.
+    pub const INDIVIDUAL_SUFFIX: &str = " (individual hold)";
+}
+
 impl fmt::Display for HoldReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

@@ -40,6 +40,6 @@ pub enum QueueAction {
     Delete,
     /// Deletes the mail and sends a bounce to the sender.
     Bounce,
-    /// Delivers the mail to another address instead, and ends its hold.
+    /// Delivers the mail to another address instead, and ends any hold but that of a rule or hook.
     Redirect,
 }

@@ -10,8 +10,9 @@ use std::{
 
 use chrono::DateTime;
 use mailrook_admin_api::{
-    AdminClient, AdminRequest, CHANGED_MAX, DeliveryState, QueueAction, QueueAddressFilter,
-    QueueChanges, QueueEntryName, QueueFilter, QueuedJobInfo, QueuedJobName, UnreachedShard,
+    AdminClient, AdminRequest, CHANGED_MAX, DeliveryState, HoldReason, QueueAction,
+    QueueAddressFilter, QueueChanges, QueueEntryName, QueueFilter, QueuedJobInfo, QueuedJobName,
+    UnreachedShard,
 };
 use mailrook_types::Address;
 use serde::Serialize;
@@ -41,6 +42,8 @@ struct SelectedJobs {
     reports: Vec<QueuedJobName>,
     /// Recipients to change; `None` for all.
     recipient: Option<QueueAddressFilter>,
+    /// True if a rule or hook holds a job that was selected by ID.
+    has_quarantine: bool,
     /// New recipient, for a redirect.
     to: Option<Address>,
     /// Unreachable shards, which may have more matching jobs.
@@ -112,8 +115,15 @@ pub(super) fn redirect(
     let mut chosen =
         context.ask_all(|client| async move { choose(&client, which, change).await })?;
     chosen.to = Some(to);
+    let stays_held = chosen.has_quarantine;
     let changed = confirm_and_apply(chosen, change, true, context)?;
     context.output.print(&changed, || told(&changed, change));
+    if stays_held && changed.changed_jobs > 0 {
+        context.output.warn(
+            "the mail stays in quarantine under a new ID: find it with `mailrook queue list \
+             --reason rule`, and deliver it with `mailrook queue release ID`",
+        );
+    }
     changed.require_complete(change)
 }
 
@@ -286,6 +296,11 @@ async fn choose(
                 })
                 .map(|job| (job.id, job.state)),
         );
+        for job in &message.jobs {
+            let reason = job.hold.as_ref().map(|hold| hold.reason);
+            chosen.has_quarantine |=
+                reason == Some(HoldReason::Rule) && chosen.jobs.contains_key(&job.id);
+        }
         if chosen.jobs.len() == before && !message.jobs.iter().any(|job| meant(&job.id)) {
             let left: Vec<String> = message.jobs.iter().map(|job| job.id.to_string()).collect();
             let text = format!(

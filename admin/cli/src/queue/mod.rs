@@ -96,7 +96,7 @@ pub enum Command {
     /// Deliver queued or held mail to another address instead
     #[command(
         after_help = "Examples:\n  mailrook queue redirect 3-1f4a bob@example.org\n  mailrook queue redirect \
-         3-1f4a bob@example.org --recipient rob@example.net\n\nThis ends any hold on that copy, even a quarantine."
+         3-1f4a bob@example.org --recipient rob@example.net\n\nMail that a rule or hook holds stays held; any other hold ends."
     )]
     Redirect {
         /// Message ID such as 3-1f4a, job ID such as 3-1f4a.0, or log ID

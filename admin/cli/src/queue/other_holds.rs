@@ -41,10 +41,12 @@ impl SparedHolds {
             SparedHolds::Nothing => false,
             SparedHolds::Hooks => is_hook_hold(hold),
             SparedHolds::Quarantine => hold.reason == HoldReason::Rule,
-            SparedHolds::NotOngoing => !matches!(
-                hold.reason,
-                HoldReason::Administrator | HoldReason::SendingLimit
-            ),
+            SparedHolds::NotOngoing => match hold.reason {
+                HoldReason::Administrator => {
+                    hold.detail.ends_with(QueuedHoldInfo::INDIVIDUAL_SUFFIX)
+                }
+                reason => reason != HoldReason::SendingLimit,
+            },
         }
     }
 }
@@ -89,6 +91,7 @@ mod tests {
             (HoldReason::Rule, "rule r1"),
             (HoldReason::Restore, ""),
             (HoldReason::Undeliverable, ""),
+            (HoldReason::Administrator, "ann (individual hold)"),
             (HoldReason::Administrator, "hook keeper"),
             (HoldReason::SendingLimit, ""),
         ];
@@ -98,7 +101,7 @@ mod tests {
             (by(json!({"reason": "rule"})), 1),
             (by(json!({"state": "held"})), 1),
             (by(json!({"user": "a@x.test"})), 2),
-            (SparedHolds::NotOngoing, 4),
+            (SparedHolds::NotOngoing, 5),
         ] {
             for (at, (reason, detail)) in holds.into_iter().enumerate() {
                 let hold = json!({"reason": reason, "detail": detail, "since": ""});

@@ -11,7 +11,7 @@ use mailrook_store_api::{
     restored_accounts::current_account,
     shard::{DeliveryJobInfo, HoldOwner, JobHold},
 };
-use mailrook_types::{AccountId, Address, Domain, Timestamp};
+use mailrook_types::{AccountId, Address, Domain, RecipientDelimiters, Timestamp};
 
 use super::{LOOKUPS_AT_ONCE, overview::with_timeout};
 
@@ -51,6 +51,7 @@ pub(crate) fn hold_domain(job: &DeliveryJobInfo) -> Option<&Domain> {
 
 #[derive(Default)]
 struct CurrentNames {
+    delimiters: RecipientDelimiters,
     addresses: HashMap<AccountId, Address>,
     /// Primary domain and creation time of each domain that owns a hold and still exists.
     owners: HashMap<Domain, (Domain, Timestamp)>,
@@ -71,6 +72,9 @@ impl CurrentNames {
             }
         }
         let mut names = CurrentNames::default();
+        if !accounts.is_empty() {
+            names.delimiters = directory.recipient_delimiters().await?;
+        }
         for some in Vec::from_iter(accounts).chunks(LOOKUPS_AT_ONCE) {
             let reads = Vec::from_iter(some.iter().map(|id| current_account(directory, *id)));
             let records = try_join_all(reads).await?;
@@ -115,8 +119,10 @@ impl CurrentNames {
                 domains.insert(job.destination.clone());
                 continue;
             };
-            let base = recipient.address.local.split_subaddress('+');
-            let is_subaddress = base.is_some_and(|(local, _)| local == current.local);
+            // The queue itself uses `+` with any delimiters.
+            let mut users = RecipientDelimiters::default().users(&recipient.address);
+            users.extend(self.delimiters.users(&recipient.address));
+            let is_subaddress = users.iter().any(|user| user.local == current.local);
             match is_subaddress {
                 true => recipient.address.domain = current.domain.clone(),
                 false => recipient.address = current.clone(),

@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mailrook_admin_api::{
-    AdminReply, CHANGED_MAX, QueueAction, QueueAddressFilter, QueuedJobName, UnreachedShard,
+    AdminReply, CHANGED_MAX, QueueAction, QueueAddressFilter, QueuedHoldInfo, QueuedJobName,
+    UnreachedShard,
 };
 use mailrook_sender::{GiveUpResult, give_up_jobs};
 use mailrook_smtp_server::is_journal_report;
@@ -217,20 +218,18 @@ impl RequestHandler {
         if change.action == QueueAction::Redirect {
             jobs.retain(is_independent);
         }
-        let keeps_holds = matches!(change.action, QueueAction::Hold | QueueAction::Retry);
-        if keeps_holds || !change.by.scope.is_site() {
+        let keeps_quarantine = matches!(
+            change.action,
+            QueueAction::Hold | QueueAction::Retry | QueueAction::Redirect
+        );
+        if keeps_quarantine || !change.by.scope.is_site() {
             return self.change_admitted(change, shard, jobs, tally).await;
         }
         let ids = BTreeSet::from_iter(jobs.iter().filter_map(QuarantineId::of));
         jobs.retain(is_independent);
-        if matches!(change.action, QueueAction::Release | QueueAction::Redirect) {
-            let release = Change {
-                action: QueueAction::Release,
-                targets: &[],
-                ..change
-            };
+        if change.action == QueueAction::Release {
             for (shard, reports) in self.quarantined_reports(&ids, false).await? {
-                self.change_admitted(release, shard, reports, tally).await?;
+                self.change_admitted(change, shard, reports, tally).await?;
             }
             return self.change_admitted(change, shard, jobs, tally).await;
         }
@@ -255,19 +254,27 @@ impl RequestHandler {
     ) -> Result<(), StoreError> {
         // Without owners on record, a domain could not even delete the mail that it holds itself.
         let knows_owners = self.queue.has_custody().await?;
+        let mut individual = BTreeSet::new();
+        if change.action == QueueAction::Hold {
+            let is_lockout = change.submitted_in.is_some();
+            individual = Box::pin(self.individually_held(&jobs, is_lockout)).await;
+        }
         // A command names one hold, so each owner and rule needs its own.
         let mut by_hold: BTreeMap<_, Vec<NamedJob>> = BTreeMap::new();
         for job in jobs {
             if let Some(owner) = change.admit(&job, knows_owners, &mut tally.denied) {
                 let rule = change.kept_rule(&job);
-                by_hold.entry((owner, rule)).or_default().push(job);
+                let key = (owner, rule, individual.contains(&job.info.id));
+                by_hold.entry(key).or_default().push(job);
             }
         }
-        for ((owner, rule), mut jobs) in by_hold {
+        for ((owner, rule, is_individual), mut jobs) in by_hold {
             let owner = owner.map_or(HoldOwner::Site, HoldOwner::Domain);
             let mut hold = change.by.hold(owner);
             if let Some(rule) = rule {
                 (hold.reason, hold.detail) = (HoldReason::Rule, rule);
+            } else if is_individual {
+                hold.detail += QueuedHoldInfo::INDIVIDUAL_SUFFIX;
             }
             let counts = self.apply_change(change, shard, &mut jobs, &hold).await?;
             tally.counts.removed += counts.removed;
@@ -451,6 +458,10 @@ impl Change<'_> {
         let text = self.by.attribution() + how;
         let step = |to| TraceStep::for_address(topic, to, &text);
         let queued = |to: &RedirectTarget| TraceStep::for_address("queued", &to.address, &text);
+        let stays = (job.info.hold.as_ref()).is_some_and(|hold| hold.reason == HoldReason::Rule);
+        let held = |to: &RedirectTarget| {
+            TraceStep::for_address("held", &to.address, "still in quarantine")
+        };
         Some(TraceEvent {
             queue_id: Some(job.name.message().to_string()),
             steps: job
@@ -458,6 +469,7 @@ impl Change<'_> {
                 .iter()
                 .map(step)
                 .chain(self.targets.iter().map(queued))
+                .chain(self.targets.iter().filter(|_| stays).map(held))
                 .collect(),
             ..TraceEvent::new(job.envelope.log_id.clone())
         })

@@ -1,9 +1,9 @@
 //! Periodic review of held mail: the postmaster's digest, the warning in `status`, and the expiry of
 //! the quarantine.
 //!
-//! Quarantined mail is deleted only after notice. Whatever its age, it stays for a full retention
-//! after reviews begin, as at an upgrade, and for a warning period after they resume, as after a
-//! restore.
+//! Old mail is deleted only after notice. Whatever its age, it stays for a warning period after
+//! reviews begin or resume, as after a restore or a shard's long absence. At an upgrade, quarantined
+//! mail stays for a full retention.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -22,7 +22,9 @@ use mailrook_trace::{EventClass, TraceEvent, TraceStep};
 use mailrook_types::{Feature, ShardId, Timestamp, millis};
 use serde::{Deserialize, Serialize};
 
-use super::{digest::Digest, hook_hold, overview::with_timeout, undeliverable_totals};
+use super::{
+    ShardQueueSummaries, digest::Digest, hook_hold, overview::with_timeout, undeliverable_totals,
+};
 use crate::request_handler::RequestHandler;
 
 /// Interval between reviews. A review scans a shard only for a digest, or if it has old mail.
@@ -49,16 +51,30 @@ struct ReviewState {
     next_digest: Timestamp,
     /// Earliest expiry of quarantined mail; `None` below [`Feature::JobEdits`].
     grace_ends: Option<Timestamp>,
+    /// Earliest expiry of any mail by age.
+    notice_ends: Timestamp,
+    /// Last review that reached every shard, to within [`DIGEST_DELAY`].
+    last_complete: Timestamp,
     /// First expiry within the warning period.
     first_expiry: Option<Timestamp>,
     /// True if undeliverable mail takes over four fifths of its limit.
     is_nearly_full: bool,
 }
 
+/// Times before which no mail expires by age.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Grace {
+    /// `None` if quarantined mail does not expire.
+    quarantine: Option<Timestamp>,
+    notice_ends: Option<Timestamp>,
+}
+
 /// Result of reading the held jobs.
 #[derive(Default)]
 struct HoldScan {
     digest: Digest,
+    /// True if a shard could not be read.
+    is_partial: bool,
     first_expiry: Option<Timestamp>,
     expired: Vec<(ShardId, DeliveryJobInfo)>,
     /// Start times of the hooks' holds that stay. Their journal reports stay too.
@@ -92,20 +108,33 @@ pub async fn expiring_hold_problems(directory: &dyn AccountDirectory) -> Vec<Fin
     by_age.into_iter().chain(by_size).map(warning).collect()
 }
 
+/// True if the reviews have given notice, so that undeliverable mail may expire by age.
+///
+/// # Errors
+/// The directory cannot be reached.
+pub async fn is_expiry_announced(
+    directory: &dyn AccountDirectory,
+    now: Timestamp,
+) -> Result<bool, StoreError> {
+    let stored = STATE.get(directory).await?;
+    Ok(now >= ReviewState::resume(stored, false, now).notice_ends)
+}
+
 /// Returns the time at which mail under this hold is deleted, if it is.
-pub(super) fn hold_expiry(hold: &JobHold, grace_ends: Option<Timestamp>) -> Option<Timestamp> {
-    let expires = hold.since.saturating_add(RETENTION);
+pub(super) fn hold_expiry(hold: &JobHold, grace: Grace) -> Option<Timestamp> {
+    let by_age = hold.since.saturating_add(RETENTION);
+    let expires = by_age.max(grace.notice_ends.unwrap_or(by_age));
     match hold.is_expiring_quarantine() {
-        true => grace_ends.map(|earliest| expires.max(earliest)),
+        true => grace.quarantine.map(|earliest| expires.max(earliest)),
         false => (hold.reason == HoldReason::Undeliverable).then_some(expires),
     }
 }
 
 impl RequestHandler {
-    /// Runs one review. Reviews may overlap, but one node is enough.
+    /// Reviews the shards that respond. Reviews may overlap, but one node is enough.
     ///
     /// # Errors
-    /// Part of the cluster was unreachable.
+    /// The directory was unreachable, or the digest or an expiry failed.
     pub async fn review_held_mail(
         &self,
         now: Timestamp,
@@ -116,8 +145,9 @@ impl RequestHandler {
             return Ok(());
         }
         let (mut occupied, mut with_old_mail) = (Vec::new(), Vec::new());
-        for shard in queue.shards().await? {
-            let summary = queue.summary(shard).await?;
+        let summaries = ShardQueueSummaries::of_all(queue).await;
+        let is_complete = summaries.unreached.is_empty();
+        for (shard, summary) in summaries.shards {
             if summary.held > 0 {
                 let age = now.saturating_since(summary.oldest.unwrap_or(now));
                 occupied.push(shard);
@@ -127,8 +157,8 @@ impl RequestHandler {
         let stored = STATE.get(directory).await?;
         if occupied.is_empty() {
             return match stored {
-                Some(_) => STATE.put(directory, None).await,
-                None => Ok(()),
+                Some(_) if is_complete => STATE.put(directory, None).await,
+                _ => Ok(()),
             };
         }
         let may_expire = self.mailstore.has_feature(Feature::JobEdits).await?;
@@ -139,7 +169,13 @@ impl RequestHandler {
         } else {
             &with_old_mail
         };
-        let scan = self.scan_holds(shards, &state, now).await?;
+        let mut scan = self.scan_holds(shards, &state, now).await;
+        scan.is_partial |= !is_complete;
+        if scan.is_partial {
+            scan.first_expiry = scan.first_expiry.or(state.first_expiry);
+        } else if now.saturating_since(state.last_complete) >= DIGEST_DELAY {
+            state.last_complete = now;
+        }
         let mut used = 0;
         for (_, totals) in undeliverable_totals(queue, &occupied).await {
             used += totals.bytes + totals.jobs * UNDELIVERABLE_JOB_OVERHEAD;
@@ -152,7 +188,11 @@ impl RequestHandler {
         } else if is_digest_due {
             sent = self.send_digest(&scan.digest, state.next_digest, now).await;
             if sent.is_ok() {
-                (state.last_digest, state.next_digest) = (now, now.saturating_add(DIGEST_INTERVAL));
+                state.next_digest = now.saturating_add(DIGEST_INTERVAL);
+                // The holds of a missing shard are still new for the next digest.
+                if !scan.is_partial {
+                    state.last_digest = now;
+                }
             }
         }
         if stored != Some(state) {
@@ -161,21 +201,23 @@ impl RequestHandler {
         self.expire_quarantine(scan, now).await.and(sent)
     }
 
-    /// Returns the earliest expiry of quarantined mail, if it matters for these jobs.
-    pub(super) async fn quarantine_grace(&self, jobs: &[DeliveryJobInfo]) -> Option<Timestamp> {
-        let matters = (jobs.iter().flat_map(|job| &job.hold)).any(JobHold::is_expiring_quarantine);
-        if !matters || !self.can_edit_jobs().await {
-            return None;
+    /// Reads the grace periods, if they matter for these jobs.
+    pub(super) async fn expiry_grace(&self, jobs: &[DeliveryJobInfo]) -> Grace {
+        let matters = (jobs.iter().flat_map(|job| &job.hold))
+            .any(|hold| hold.is_expiring_quarantine() || hold.reason == HoldReason::Undeliverable);
+        if !matters {
+            return Grace::default();
         }
-        let state = with_timeout(STATE.get(&*self.directory))
-            .await
+        let state = with_timeout(STATE.get(&*self.directory)).await;
+        let mut grace = state
             .ok()
-            .flatten();
-        Some(
-            state
-                .and_then(|state| state.grace_ends)
-                .unwrap_or_else(Timestamp::now),
-        )
+            .flatten()
+            .map(ReviewState::grace)
+            .unwrap_or_default();
+        if grace.quarantine.is_none() && self.can_edit_jobs().await {
+            grace.quarantine = Some(Timestamp::now());
+        }
+        grace
     }
 
     async fn scan_holds(
@@ -183,13 +225,16 @@ impl RequestHandler {
         shards: &[ShardId],
         state: &ReviewState,
         now: Timestamp,
-    ) -> Result<HoldScan, StoreError> {
+    ) -> HoldScan {
         let mut scan = HoldScan::default();
         for shard in shards {
             let mut after = None;
             loop {
                 let page = self.queue.list_jobs(*shard, after, None, JOBS_LISTED_MAX);
-                let (jobs, next) = page.await?;
+                let Ok((jobs, next)) = page.await else {
+                    scan.is_partial = true;
+                    break;
+                };
                 for job in jobs {
                     scan.add(*shard, job, state, now);
                 }
@@ -199,18 +244,20 @@ impl RequestHandler {
                 }
             }
         }
-        Ok(scan)
+        scan
     }
 
     async fn expire_quarantine(&self, scan: HoldScan, now: Timestamp) -> Result<(), StoreError> {
         let HoldScan {
             mut expired,
             staying,
+            is_partial,
             ..
         } = scan;
+        // A report's message may be in the missing shard.
         expired.retain(|(_, job)| {
             !(is_journal_report(job)
-                && hook_hold(job).is_some_and(|of| staying.contains(&of.since)))
+                && hook_hold(job).is_some_and(|of| is_partial || staying.contains(&of.since)))
         });
         let by_shard = Vec::from_iter(expired.chunk_by(|one, next| one.0 == next.0));
         for of_shard in by_shard {
@@ -258,22 +305,35 @@ impl RequestHandler {
 }
 
 impl ReviewState {
+    fn grace(self) -> Grace {
+        Grace {
+            quarantine: self.grace_ends,
+            notice_ends: Some(self.notice_ends),
+        }
+    }
+
     /// Continues from the stored state, with a grace period if nobody can have been warned.
     fn resume(stored: Option<ReviewState>, may_expire: bool, now: Timestamp) -> ReviewState {
+        let after_notice = now.saturating_add(WARNING_PERIOD);
         let mut state = stored.unwrap_or(ReviewState {
             last_digest: Timestamp(0),
             next_digest: now.saturating_add(DIGEST_DELAY),
             grace_ends: None,
+            notice_ends: after_notice,
+            last_complete: now,
             first_expiry: None,
             is_nearly_full: false,
         });
-        let was_interrupted = now.saturating_since(state.next_digest) > DIGEST_INTERVAL;
-        state.grace_ends = may_expire.then(|| match state.grace_ends {
-            None => now.saturating_add(RETENTION),
-            Some(ends) if was_interrupted => ends.max(now.saturating_add(WARNING_PERIOD)),
-            Some(ends) => ends,
-        });
+        let was_interrupted = now.saturating_since(state.next_digest) > DIGEST_INTERVAL
+            || now.saturating_since(state.last_complete) > DIGEST_INTERVAL * 2;
+        if was_interrupted {
+            state.notice_ends = after_notice;
+        }
+        let grace_ends = state.grace_ends.unwrap_or(now.saturating_add(RETENTION));
+        state.grace_ends = may_expire.then_some(grace_ends);
         // The clock may have been set back.
+        state.notice_ends = state.notice_ends.min(after_notice);
+        state.last_complete = state.last_complete.min(now);
         state.next_digest = state.next_digest.min(now.saturating_add(DIGEST_INTERVAL));
         state.last_digest = state.last_digest.min(now);
         state
@@ -283,7 +343,7 @@ impl ReviewState {
 impl HoldScan {
     fn add(&mut self, shard: ShardId, job: DeliveryJobInfo, state: &ReviewState, now: Timestamp) {
         let Some(hold) = &job.hold else { return };
-        let expires = hold_expiry(hold, state.grace_ends);
+        let expires = hold_expiry(hold, state.grace());
         let has_expired = hold.is_expiring_quarantine() && expires.is_some_and(|at| at <= now);
         if has_expired && self.expired.len() < EXPIRED_MAX {
             self.expired.push((shard, job));

@@ -11,6 +11,7 @@ mod content;
 mod digest;
 mod filter;
 mod hold_review;
+mod individual_holds;
 mod named_job;
 mod overview;
 mod quarantine;
@@ -46,7 +47,7 @@ use super::{
 pub(crate) use accounts::hold_domain;
 pub(crate) use audit_details::split_audit_subject;
 pub(crate) use content::check_subject_count;
-pub use hold_review::{HOLD_REVIEW_TICK, expiring_hold_problems};
+pub use hold_review::{HOLD_REVIEW_TICK, expiring_hold_problems, is_expiry_announced};
 pub(crate) use named_job::NamedJob;
 pub use overview::{ShardQueueSummaries, queue_status};
 pub use quarantine::quarantine_problem;
@@ -169,7 +170,7 @@ impl RequestHandler {
                             jobs.truncate(room as usize);
                             next = jobs.last().map(|job| job.id);
                         }
-                        let grace = self.quarantine_grace(&jobs).await;
+                        let grace = self.expiry_grace(&jobs).await;
                         let meant = jobs.into_iter();
                         let meant = meant.map(|job| queued_job(shard, job, grace, selection.now));
                         page.queued
@@ -242,7 +243,7 @@ impl RequestHandler {
             }
             _ => None,
         };
-        let grace = self.quarantine_grace(&shown.jobs).await;
+        let grace = self.expiry_grace(&shown.jobs).await;
         let queued = queued_message(id, shown, user, subject, grace, Timestamp::now());
         Ok(AdminReply::QueuedMessage {
             queued_message: Box::new(queued),

@@ -11,7 +11,7 @@ use mailrook_store_api::shard::{
 };
 use mailrook_types::{Address, ReversePath, ShardId, Timestamp};
 
-use super::hold_review::hold_expiry;
+use super::hold_review::{Grace, hold_expiry};
 
 pub(super) fn millis(span: std::time::Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
@@ -66,9 +66,9 @@ pub(super) fn reason_of(reason: StoredHoldReason) -> HoldReason {
     }
 }
 
-fn hold_info(hold: JobHold, grace_ends: Option<Timestamp>) -> QueuedHoldInfo {
+fn hold_info(hold: JobHold, grace: Grace) -> QueuedHoldInfo {
     let reason = reason_of(hold.reason);
-    let expires = hold_expiry(&hold, grace_ends);
+    let expires = hold_expiry(&hold, grace);
     let detail = hold.description().to_owned();
     QueuedHoldInfo {
         reason,
@@ -86,7 +86,7 @@ fn hold_info(hold: JobHold, grace_ends: Option<Timestamp>) -> QueuedHoldInfo {
 pub(super) fn queued_job(
     shard: ShardId,
     job: DeliveryJobInfo,
-    grace_ends: Option<Timestamp>,
+    grace: Grace,
     now: Timestamp,
 ) -> QueuedJobInfo {
     let state = state_of(job.state);
@@ -107,7 +107,7 @@ pub(super) fn queued_job(
         age_ms: millis(now.saturating_since(job.received)),
         expires: job.expires.rfc3339(),
         state,
-        hold: job.hold.map(|hold| hold_info(hold, grace_ends)),
+        hold: job.hold.map(|hold| hold_info(hold, grace)),
         next_try: waits.then(|| job.due.rfc3339()),
         next_try_in_ms: Some(left).filter(|left| waits && *left > 0),
         tries: job.attempts,
@@ -120,7 +120,7 @@ pub(super) fn queued_message(
     shown: StoredMessageInfo,
     user: Option<String>,
     subject: Option<String>,
-    grace_ends: Option<Timestamp>,
+    grace: Grace,
     now: Timestamp,
 ) -> QueuedMessageInfo {
     let envelope = shown.envelope;
@@ -128,7 +128,7 @@ pub(super) fn queued_message(
     let log_id = envelope.log_id.clone();
     let job = |job| QueuedJobInfo {
         log_id: Some(log_id.clone()),
-        ..queued_job(id.shard, job, grace_ends, now)
+        ..queued_job(id.shard, job, grace, now)
     };
     let jobs = shown.jobs.into_iter().map(job).collect();
     QueuedMessageInfo {

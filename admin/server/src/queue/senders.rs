@@ -9,6 +9,7 @@ use mailrook_admin_api::{QueueSenders, SenderBacklog};
 use mailrook_store_api::{
     AccountDirectory, MailQueue,
     shard::{DeliveryJobId, DeliveryJobInfo, DeliveryJobState, limits::JOBS_LISTED_MAX},
+    subaddress_owners,
 };
 use mailrook_types::{AccountId, Address, LocalPart, ShardId, Timestamp};
 use tokio::time::Instant;
@@ -26,6 +27,9 @@ const READ_WITHIN: Duration = Duration::from_secs(5);
 
 /// Number of senders in the summary: one screenful.
 const SENDERS_MAX: usize = 20;
+
+/// Maximum number of senders that are looked up as subaddresses.
+const LOOKUPS_MAX: usize = 5_000;
 
 /// Envelope sender without its subaddress, or else the authenticated account.
 type Sender = (Option<Address>, Option<AccountId>);
@@ -91,7 +95,38 @@ pub(crate) async fn senders_of(
     rank(directory, tallies).await
 }
 
-async fn rank(directory: &dyn AccountDirectory, tallies: BTreeMap<Sender, Tally>) -> QueueSenders {
+/// Adds subaddresses with another delimiter than `+` to their owners, if the directory responds.
+async fn merge_subaddresses(
+    directory: &dyn AccountDirectory,
+    tallies: &mut BTreeMap<Sender, Tally>,
+) {
+    let senders = Vec::from_iter(
+        tallies
+            .keys()
+            .filter_map(|key| key.0.clone())
+            .take(LOOKUPS_MAX),
+    );
+    let owners = with_timeout(subaddress_owners(directory, senders)).await;
+    for (address, owner) in owners.unwrap_or_default() {
+        let part = tallies.remove(&(Some(address), None)).unwrap_or_default();
+        let tally = tallies.entry((Some(owner.clone()), None)).or_default();
+        tally.sender = if tally.jobs == 0 {
+            part.sender
+        } else {
+            Some(owner)
+        };
+        tally.jobs += part.jobs;
+        tally.recipients += part.recipients;
+        tally.held += part.held;
+        tally.oldest_age = tally.oldest_age.max(part.oldest_age);
+    }
+}
+
+async fn rank(
+    directory: &dyn AccountDirectory,
+    mut tallies: BTreeMap<Sender, Tally>,
+) -> QueueSenders {
+    merge_subaddresses(directory, &mut tallies).await;
     let counted_jobs = tallies.values().map(|tally| tally.jobs).sum();
     let distinct = tallies.len() as u64;
     let mut tallies = Vec::from_iter(tallies);

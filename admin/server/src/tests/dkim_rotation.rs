@@ -259,3 +259,21 @@ async fn keys_that_changed_since_they_were_read_are_not_overwritten() {
     );
     assert_eq!(site.advance(0).await, "active next");
 }
+
+#[tokio::test]
+async fn imported_key_must_be_the_only_one_in_its_record() {
+    let site = Site::new().await;
+    let mut keys = site.handler().keys(&site.domain).await.unwrap();
+    // RFC 8463 §A.1 and §A.2.
+    let private = "nWGxne/9WmC6hEr0kuwsxERJxWl7MmkZcDusAxyuf2A=";
+    let own = "v=DKIM1; k=ed25519; p=11qYAYKxCrfVS/7TyWQHOg7hcvPapiMlrwIaaPcHURo=";
+    keys.import("Old", private, site.start).unwrap();
+    let other = site.key(0).await.record().unwrap();
+    for records in [vec![], vec![&*other], vec![own, &*other], vec![own]] {
+        site.set_records(&keys.keys()[1], &records);
+        let confirmed =
+            crate::dkim::confirm_import(&site.dns, &site.domain, &mut keys, "Old", site.start)
+                .await;
+        assert_eq!(confirmed.is_ok(), records == [own], "{records:?}");
+    }
+}

@@ -13,7 +13,7 @@ use super::{
     lifecycle::{done, held_for_bob, server_with_users},
     *,
 };
-use crate::expiring_hold_problems;
+use crate::{expiring_hold_problems, is_expiry_announced};
 
 const SHARD: ShardId = ShardId(1);
 const DAY_MS: i64 = 86_400_000;
@@ -93,7 +93,11 @@ async fn change_reaches_only_the_named_recipient_or_is_refused() {
         ("release", None, "bob@a.test! ann@a.test"),
         ("delete", None, "bob@a.test!"),
         ("bounce", None, "bob@a.test! s@far.test"),
-        ("redirect", Some("new@far.test"), "bob@a.test! new@far.test"),
+        (
+            "redirect",
+            Some("new@far.test"),
+            "bob@a.test! new@far.test!",
+        ),
     ] {
         let server = server_with_users().await;
         let job = hold(&server, HoldReason::Rule, Timestamp::now()).await;
@@ -123,6 +127,7 @@ async fn redirect_checks_both_addresses_and_rewrites_a_remote_sender() {
         let reply = server.ask(request).await.to_string();
         assert!(reply.contains(text), "{reply}");
     }
+    assert_eq!(recipients(&server).await, "bob@a.test! new@far.test");
     let sender = queued(&server).await.remove(1).reverse_path;
     assert!(matches!(sender, ReversePath::Address(srs) if srs.domain.as_str() == "a.test"));
 }
@@ -201,4 +206,77 @@ async fn summary_groups_senders_by_account_and_without_verp() {
     let summary = done(&server, json!({"command": "queue-summary"})).await;
     assert_eq!(summary["senders"]["distinct"], 2);
     assert_eq!(summary["senders"]["top"][1]["sender"], "shop@a.test");
+}
+
+#[tokio::test]
+async fn undeliverable_mail_gets_a_week_of_notice_after_an_outage() {
+    let (server, start) = (server_with_users().await, Timestamp::now());
+    hold(&server, HoldReason::Undeliverable, start).await;
+    review(&server, start, 0).await;
+    for day in 100..=107 {
+        let now = Timestamp(start.0 + day * DAY_MS);
+        let may_expire = is_expiry_announced(&server.twin, now).await.unwrap();
+        assert_eq!(may_expire, day == 107, "day {day}");
+        assert_eq!(review(&server, start, day).await[2], 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn review_warns_while_another_shard_is_away() {
+    let (server, start) = (server_with_users().await, Timestamp::now());
+    hold(&server, HoldReason::Undeliverable, start).await;
+    let mut handler = crate::RequestHandler::clone(&server.handler);
+    handler.queue = Arc::new(super::queue::Half(server.twin.clone()));
+    let now = Timestamp(start.0 + 24 * DAY_MS);
+    handler.review_held_mail(now, u64::MAX).await.unwrap();
+    assert_eq!(expiring_hold_problems(&server.twin).await.len(), 1);
+}
+
+#[tokio::test]
+async fn hold_is_individual_unless_the_account_is_on_hold() {
+    let server = server_with_users().await;
+    for is_individual in [true, false] {
+        let mut mail = held_for_bob(&server, Duration::from_secs(60)).await;
+        let (job, to) = (&mut mail.jobs[0], Address::parse("x@far.test").unwrap());
+        mail.envelope.account = job.recipients[0].target.take().map(|bob| bob.account);
+        mail.envelope.origin = QueuedMessageOrigin::Submission;
+        (job.hold, job.due, job.destination) = (None, None, to.domain.clone());
+        job.recipients[0].address = to;
+        server.twin.enqueue(mail, None, None).await.unwrap();
+        let id = queued(&server).await.pop().unwrap().id;
+        let job = QueuedJobName { shard: SHARD, id };
+        for request in [
+            json!({"command": "queue-change", "jobs": [job], "change": "hold"}),
+            json!({"command": "sending", "operation": "hold", "address": "bob@a.test"}),
+        ] {
+            done(&server, request).await;
+        }
+        let placed = queued(&server).await.pop().unwrap().hold.unwrap();
+        assert_eq!(placed.detail.ends_with("(individual hold)"), is_individual);
+    }
+}
+
+#[tokio::test]
+async fn list_and_summary_know_the_sites_delimiter() {
+    let server = server_with_users().await;
+    done(
+        &server,
+        json!({"command": "delimiter-set", "delimiters": "+-"}),
+    )
+    .await;
+    for sender in ["ann-1@a.test", "ann-2@a.test", "no-reply@a.test"] {
+        let mut mail = held_for_bob(&server, Duration::from_secs(60)).await;
+        mail.envelope.reverse_path = ReversePath::Address(Address::parse(sender).unwrap());
+        mail.envelope.account = None;
+        mail.jobs[0].recipients[0].address = Address::parse("bob-news@a.test").unwrap();
+        server.twin.enqueue(mail, None, None).await.unwrap();
+    }
+    let summary = done(&server, json!({"command": "queue-summary"})).await;
+    assert_eq!(summary["senders"]["distinct"], 2);
+    assert_eq!(summary["senders"]["top"][0]["sender"], "ann@a.test");
+    let list = done(&server, json!({"command": "queue-list", "filter": {}})).await;
+    assert_eq!(
+        list["queued"][0]["recipients"][0]["address"],
+        "bob-news@a.test"
+    );
 }

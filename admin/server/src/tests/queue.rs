@@ -297,7 +297,7 @@ async fn what_cannot_be_meant_is_refused_with_what_can() {
 }
 
 /// Store whose mail is in shard 1 of two; the other has no leader.
-struct Half(MemoryCluster);
+pub(super) struct Half(pub(super) MemoryCluster);
 
 impl Half {
     fn away<T: Send + 'static>() -> StoreFuture<'static, T> {

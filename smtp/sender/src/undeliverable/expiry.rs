@@ -9,6 +9,7 @@ use mailrook_store_api::{
         DeliveryJobId, SenderTrust, UndeliverableJob, UndeliverableTotals,
         limits::{JOBS_CHANGED_MAX, JOBS_LISTED_MAX},
     },
+    subaddress_owners,
 };
 use mailrook_trace::{EventClass, TraceEvent, TraceStep, Tracer};
 use mailrook_types::{Address, ShardId, Timestamp};
@@ -133,10 +134,16 @@ impl UndeliverableExpiry {
                 self.expire(jobs, WHEN_FULL).await?;
             }
         }
+        if excess == 0 {
+            return Ok(None);
+        }
+        let queued = Vec::from_iter(kept.iter().flat_map(|job| job.recipients.clone()));
+        let owners = subaddress_owners(&*self.directory, queued).await?;
         let addresses = kept
             .iter()
-            .flat_map(|job| job.recipients.iter().map(|address| (address, job.bytes)));
-        Ok((excess > 0).then(|| FullStore::new(addresses)))
+            .flat_map(|job| job.recipients.iter().map(|address| (address, job.bytes)))
+            .map(|(address, bytes)| (owners.get(address).unwrap_or(address), bytes));
+        Ok(Some(FullStore::new(addresses)))
     }
 
     async fn list(&self, shard: ShardId, held: &mut Vec<HeldJob>) -> Result<(), StoreError> {

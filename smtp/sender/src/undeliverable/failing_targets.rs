@@ -5,6 +5,7 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
 use mailrook_store_api::{
     AccountDirectory, StoreError,
     shared_state::{Codec, Setting},
+    subaddress_owner,
 };
 use mailrook_types::Address;
 use parking_lot::Mutex;
@@ -112,8 +113,26 @@ impl FailingTargets {
             // Boxed to keep the future of RCPT small.
             Box::pin(self.refresh()).await;
         }
-        let digests = &self.cache.lock().digests;
-        !digests.is_empty() && digests.binary_search(&digest(address)).is_ok()
+        if self.cache.lock().digests.is_empty() {
+            return false;
+        }
+        if self.is_listed(address) {
+            return true;
+        }
+        let owner = Box::pin(timeout(
+            READ_TIMEOUT,
+            subaddress_owner(&*self.directory, address),
+        ))
+        .await;
+        matches!(owner, Ok(Ok(Some(owner))) if self.is_listed(&owner))
+    }
+
+    fn is_listed(&self, address: &Address) -> bool {
+        self.cache
+            .lock()
+            .digests
+            .binary_search(&digest(address))
+            .is_ok()
     }
 
     /// True for the one caller that must read the list again. The others use the last list.

@@ -3,7 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_store_api::{
-    MailQueue, OutgoingMessage, PreparedMessage,
+    AccountDirectory, MailQueue, OutgoingMessage, PreparedMessage,
+    meta::MetaCommand,
     shard::{HoldOwner, HoldReason, JobHold, NewDeliveryJob, SenderTrust},
 };
 use mailrook_store_memory::MemoryCluster;
@@ -177,4 +178,30 @@ async fn quarantine_and_undeliverable_mail_have_separate_limits() {
         assert_eq!(FullStore::read(&cluster).await.unwrap(), None);
     }
     assert_eq!(queued(&cluster).await.len(), 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failing_target_covers_subaddresses_with_the_sites_delimiter() {
+    let cluster = MemoryCluster::new();
+    let at = |local: &str| address(&format!("{local}@remote.test"));
+    let alias = |local: &str| MetaCommand::AddAlias {
+        address: at(local),
+        targets: vec![address("x@far.test")],
+    };
+    let (name, value) = ("recipient-delimiters".to_owned(), Some(b"-".to_vec()));
+    for command in [
+        MetaCommand::AddDomain(domain("remote.test")),
+        alias("ann"),
+        alias("ann-marie"),
+        MetaCommand::PutSetting { name, value },
+    ] {
+        AccountDirectory::command(&cluster, command).await.unwrap();
+    }
+    let (reason, trust) = (HoldReason::Undeliverable, SenderTrust::Trusted);
+    hold(&cluster, "ann-a", reason, trust, day(0)).await;
+    expiry(&cluster, 0).run(day(1)).await.unwrap();
+    let failing = FailingTargets::new(Arc::new(cluster));
+    for (local, is_failing) in [("ann", true), ("ann-b", true), ("ann-marie", false)] {
+        assert_eq!(failing.contains(&at(local)).await, is_failing, "{local}");
+    }
 }

@@ -101,6 +101,15 @@ impl SessionDriver {
                 .and_then(|()| self.check_allowance(user)),
             (_, None, _) => Ok(()),
         };
+        let verdict = match (verdict, &self.user, &mail.reverse_path) {
+            (Ok(()), Some(user), ReversePath::Address(sender))
+                if !self.rights().is_some_and(|it| it.allows_sender(sender)) =>
+            {
+                let directory = &*self.shared.dependencies.directory;
+                policy::check_subaddresses(directory, vec![sender.clone()], &user.senders).await
+            }
+            (verdict, ..) => verdict,
+        };
         let verdict = match verdict {
             Ok(()) => self.select_filter().await,
             refused => refused,

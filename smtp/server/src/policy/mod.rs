@@ -24,7 +24,9 @@ pub(crate) use from_alignment::check as check_name;
 pub(crate) use hello::check as check_hello;
 pub(crate) use loops::{FORWARDED_FIELD, check as check_loop, check_backend, check_forward};
 pub(crate) use relay::RELAYING_DENIED;
-pub(crate) use sender::{check as check_sender, is_own as is_own_address, own_subaddresses};
+pub(crate) use sender::{
+    check as check_sender, check_subaddresses, is_own as is_own_address, own_subaddresses,
+};
 pub(crate) use sender_authentication::{
     fails_spf, has_dns_failure, is_sender_authenticated, sender_proof, sender_trust,
 };

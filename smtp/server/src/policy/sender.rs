@@ -4,7 +4,7 @@
 //! `<>` is allowed, because read receipts use it (RFC 8098 §3).
 
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
-use mailrook_store_api::{AccountDirectory, subaddress_owner};
+use mailrook_store_api::{AccountDirectory, address_exists, subaddress_owner};
 use mailrook_types::{Address, ReversePath};
 
 use super::store_unreachable;
@@ -12,7 +12,10 @@ use super::store_unreachable;
 /// Maximum number of addresses in one message that are looked up as subaddresses.
 const LOOKUPS_MAX: usize = 4;
 
-/// Separator of `user+detail` that needs no lookup.
+/// Maximum number of different `user+detail` authors of one message. Each needs a lookup.
+const DETAILS_MAX: usize = 16;
+
+/// Separator of `user+detail` that users may send with, whatever the site's delimiters.
 const SUBADDRESS_SEPARATOR: char = '+';
 
 /// Checks the envelope sender of an authenticated session. `own` lists the user's addresses.
@@ -42,6 +45,44 @@ pub(crate) fn is_own(address: &Address, own: &[Address]) -> bool {
             .any(|own| own.to_lowercase() == address.to_lowercase())
     };
     is_known(address) || without_detail.as_ref().is_some_and(is_known)
+}
+
+/// Refuses a `user+detail` that [`is_own`] accepts, but that is another account or alias.
+pub(crate) async fn check_subaddresses(
+    directory: &dyn AccountDirectory,
+    mut named: Vec<Address>,
+    own: &[Address],
+) -> Result<(), SmtpReply> {
+    named.retain(|address| {
+        address.local.as_str().contains(SUBADDRESS_SEPARATOR)
+            && is_own(address, own)
+            && own
+                .iter()
+                .all(|own| own.to_lowercase() != address.to_lowercase())
+    });
+    named.sort_unstable();
+    named.dedup();
+    let refusal = |text: String| {
+        SmtpReply::new(
+            ReplyCode::MailboxUnavailable550,
+            EnhancedCode::NOT_AUTHORISED,
+            text,
+        )
+    };
+    if named.len() > DETAILS_MAX {
+        return Err(refusal(format!(
+            "the message has more than {DETAILS_MAX} authors"
+        )));
+    }
+    for address in named {
+        let is_taken = Box::pin(address_exists(directory, &address)).await;
+        if is_taken.map_err(|error| store_unreachable(&error))? {
+            return Err(refusal(format!(
+                "{address} is a separate account or alias, not one of your addresses"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Returns those of `named` that are subaddresses of `own` by another recipient delimiter. Only the

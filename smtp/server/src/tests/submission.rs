@@ -299,3 +299,25 @@ async fn open_session_follows_changes_of_its_account() {
         "{reply}"
     );
 }
+
+#[tokio::test]
+async fn subaddress_that_belongs_to_another_user_is_no_sender_or_author() {
+    let rig = Rig::new().await;
+    let alias = MetaCommand::AddAlias {
+        address: Address::parse("user1+shop@example.test").unwrap(),
+        targets: vec![Address::parse("user2@example.test").unwrap()],
+    };
+    rig.twin.command(alias).await.unwrap();
+    let mut client = user(&rig).await;
+    for (line, code) in [
+        ("MAIL FROM:<User1+Shop@example.test>", "550"),
+        ("MAIL FROM:<user1+news@example.test>", "250"),
+        ("RCPT TO:<user2@example.test>", "250"),
+        ("DATA", "354"),
+        ("From: user1+shop@example.test\r\n\r\ntext\r\n.", "550"),
+    ] {
+        client.send(format!("{line}\r\n").as_bytes()).await;
+        let reply = client.reply().await;
+        assert!(reply.starts_with(code), "{line}: {reply}");
+    }
+}

@@ -138,6 +138,7 @@ fn edited(
             return (hold.is_expiring_quarantine() && hold.since <= *latest).then(Vec::new);
         }
         JobEdit::Redirect(redirection) => {
+            let quarantine = job.hold.take_if(|hold| hold.reason == HoldReason::Rule);
             let redirected = |new: &NewDeliveryJob| DeliveryJobRecord {
                 destination: new.destination.clone(),
                 recipients: new
@@ -151,8 +152,8 @@ fn edited(
                     now
                 },
                 attempts: 0,
-                held: false,
-                hold: None,
+                held: quarantine.is_some(),
+                hold: quarantine.clone(),
                 extension_ms: elapsed_ms(envelope.received.0, now),
                 ..job.clone()
             };

@@ -33,7 +33,7 @@ const CHANGES = {
   redirect: {
     label: "Redirect",
     done: "Redirected",
-    effect: "Delivers the mail to another address instead, even if it is held.",
+    effect: "Delivers the mail to another address instead. If a rule or hook holds it, you must release it too.",
   },
   delete: { label: "Delete", done: "Deleted", effect: "Permanently deletes the mail without notifying its sender." },
   bounce: { label: "Bounce", done: "Bounced", effect: "Permanently deletes the mail, and sends its sender a bounce." },

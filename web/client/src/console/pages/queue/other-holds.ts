@@ -5,7 +5,8 @@ type Job = Pick<QueuedJobInfo, "hold">;
 
 /** True if the job has a hold that an account's ongoing hold or lockout does not place. */
 export function outlastsAccountHold({ hold }: Job): boolean {
-  return !!hold && hold.reason !== "administrator" && hold.reason !== "sending-limit";
+  if (hold?.reason === "administrator") return hold.detail.endsWith(" (individual hold)");
+  return !!hold && hold.reason !== "sending-limit";
 }
 
 /** True if a hook quarantined the job. Only its detail tells a hook's hold from a rule's. */

@@ -1,0 +1,57 @@
+//! Tells an administrator's holds on single jobs from those that are part of an account's hold.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use mailrook_admin_api::QueuedHoldInfo;
+use mailrook_sender::{SendingHolds, retain_outbound};
+use mailrook_store_api::{
+    StoreError,
+    shard::{DeliveryJobId, HoldReason},
+};
+
+use super::{NamedJob, overview::with_timeout};
+use crate::request_handler::RequestHandler;
+
+impl RequestHandler {
+    /// Selects those of a shard's jobs whose new hold must outlast the release of their account. In
+    /// doubt it does.
+    pub(super) async fn individually_held(
+        &self,
+        jobs: &[NamedJob],
+        is_lockout: bool,
+    ) -> BTreeSet<DeliveryJobId> {
+        let mut covered = BTreeSet::new();
+        if !is_lockout {
+            covered = with_timeout(self.under_ongoing_hold(jobs))
+                .await
+                .unwrap_or_default();
+        }
+        let is_individual = |job: &&NamedJob| match &job.info.hold {
+            Some(hold) if hold.detail.ends_with(QueuedHoldInfo::INDIVIDUAL_SUFFIX) => true,
+            Some(hold) if hold.reason == HoldReason::Undeliverable => !is_lockout,
+            _ => !is_lockout && !covered.contains(&job.info.id),
+        };
+        let of_accounts = jobs.iter().filter(|job| job.info.account.is_some());
+        of_accounts
+            .filter(is_individual)
+            .map(|job| job.info.id)
+            .collect()
+    }
+
+    async fn under_ongoing_hold(
+        &self,
+        jobs: &[NamedJob],
+    ) -> Result<BTreeSet<DeliveryJobId>, StoreError> {
+        let holds = SendingHolds::new(Arc::clone(&self.directory));
+        let accounts = BTreeSet::from_iter(jobs.iter().filter_map(|job| job.info.account));
+        let mut covered = Vec::new();
+        for account in accounts {
+            if holds.is_held(account).await? {
+                let own = jobs.iter().filter(|job| job.info.account == Some(account));
+                covered.extend(own.map(|job| job.info.clone()));
+            }
+        }
+        retain_outbound(&*self.directory, &mut covered).await?;
+        Ok(covered.iter().map(|job| job.id).collect())
+    }
+}
