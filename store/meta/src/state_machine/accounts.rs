@@ -248,7 +248,7 @@ impl CommandHandler<'_, '_> {
         Ok(())
     }
 
-    fn link_account(&mut self, record: &AccountRecord) -> Result<(), KvError> {
+    pub(super) fn link_account(&mut self, record: &AccountRecord) -> Result<(), KvError> {
         put(self.view, key::address(&record.address), &record.id);
         put(
             self.view,

@@ -13,6 +13,7 @@ mod domain_aliases;
 mod domain_limits;
 mod domain_rename;
 mod domains;
+mod draft;
 mod foreign_passwords;
 mod nodes;
 mod operations;
@@ -40,6 +41,7 @@ pub use aliases::{ALIAS_DEPTH_MAX, ALIAS_EXPANSION_MAX, ALIAS_TARGETS_MAX};
 pub use ca::{CA_TRUSTED_MAX, PEM_BYTES_MAX};
 pub use cluster::{HEAL_AFTER_MAX, HEAL_AFTER_MIN};
 pub use credentials::{CREDENTIAL_NAME_BYTES_MAX, CREDENTIALS_MAX, VERIFIER_BYTES_MAX};
+pub use draft::{DirectoryContents, DirectoryDraft};
 pub use nodes::{
     JOIN_TOKEN_LIFE_MAX, JOIN_TOKENS_MAX, NODE_ADDRESS_BYTES_MAX, NODE_NAME_BYTES_MAX, NODES_MAX,
     ZONE_BYTES_MAX,
