@@ -12,21 +12,21 @@ use crate::{
     AccountInfo, AccountLocation, AccountLockout, AccountMoveInfo, AccountMoveRequest,
     AccountMoveTarget, AccountSieveInfo, AccountSyncReply, AccountSyncRequest, AccountUsage,
     AccountWithUsage, AdministratorReply, AdministratorRequest, AliasInfo, AppPasswordInfo,
-    BackendChange, BackendInfo, BackendProbe, BackupDestination, BackupPruned, BackupRun,
-    BayesClassification, BayesStatistics, BayesTrainingMessage, ClusterNodeStatus, DelegationReply,
-    DelegationRequest, DkimKey, DkimKeyKind, DkimRotationReply, DkimRotationRequest, DnsCheck,
-    DnsRecord, DomainInfo, ErasureReport, Finding, FolderRestoreReply, FolderRestoreRequest,
-    HistoryRange, HostingReply, HostingRequest, ImportOutcome, ImportedAccount, JournalReply,
-    JournalRequest, LifecycleReply, LifecycleRequest, MailboxInfo, MailboxShare, MessageReply,
-    MessageRequest, MetricHistory, MigrationAccount, MigrationAction, MigrationCheck,
-    MigrationInfo, MigrationOutcome, NamespaceReply, NamespaceRequest, Overview, PasswordInfo,
-    PasswordScope, Permission, QueueAction, QueueAddressFilter, QueueCursor, QueueFilter,
-    QueueOverview, QueuePage, QueuedJobName, QueuedMessageInfo, QueuedMessageName, QueuedPreview,
-    QueuedSubject, QuotaReply, QuotaRequest, ReportReply, ReportRequest, RestoreReply, RestoreStep,
-    RuleReply, RuleRequest, ScriptOwner, Secret, SendingReply, SendingRequest, ServerHealth,
-    ServerStatus, SessionDetail, SessionPage, SessionProtocol, SessionsEnded, ShardLoad,
-    ShardVerification, ShareGrantee, SieveScriptInfo, SsoBindingInfo, Target, TraceReply,
-    TraceRequest, UnreachedNode, UnreachedShard, VacationInfo,
+    ApplyPlan, BackendChange, BackendInfo, BackendProbe, BackupDestination, BackupPruned,
+    BackupRun, BayesClassification, BayesStatistics, BayesTrainingMessage, ClusterNodeStatus,
+    Declaration, DelegationReply, DelegationRequest, DkimKey, DkimKeyKind, DkimRotationReply,
+    DkimRotationRequest, DnsCheck, DnsRecord, DomainInfo, ErasureReport, Finding,
+    FolderRestoreReply, FolderRestoreRequest, HistoryRange, HostingReply, HostingRequest,
+    ImportOutcome, ImportedAccount, JournalReply, JournalRequest, LifecycleReply, LifecycleRequest,
+    MailboxInfo, MailboxShare, MessageReply, MessageRequest, MetricHistory, MigrationAccount,
+    MigrationAction, MigrationCheck, MigrationInfo, MigrationOutcome, NamespaceReply,
+    NamespaceRequest, Overview, PasswordInfo, PasswordScope, Permission, QueueAction,
+    QueueAddressFilter, QueueCursor, QueueFilter, QueueOverview, QueuePage, QueuedJobName,
+    QueuedMessageInfo, QueuedMessageName, QueuedPreview, QueuedSubject, QuotaReply, QuotaRequest,
+    ReportReply, ReportRequest, RestoreReply, RestoreStep, RuleReply, RuleRequest, ScriptOwner,
+    Secret, SendingReply, SendingRequest, ServerHealth, ServerStatus, SessionDetail, SessionPage,
+    SessionProtocol, SessionsEnded, ShardLoad, ShardVerification, ShareGrantee, SieveScriptInfo,
+    SsoBindingInfo, Target, TraceReply, TraceRequest, UnreachedNode, UnreachedShard, VacationInfo,
     audit::{describe_quota, describe_rate, some},
     operation::operations,
 };
@@ -391,6 +391,21 @@ operations! {
             };
             argument_permission: (accounts.iter().any(|new| new.backend.is_some()))
                 .then_some((Permission::Site, "importing accounts of a back end"));
+        }
+
+        /// Checks declarations against the site, and lists the requests that would make it match
+        /// them. Changes nothing.
+        ApplyPlan {
+            #[serde(default)]
+            declarations: Vec<Declaration>,
+        } => {
+            operation: read "apply-plan" in Accounts;
+            call: apply_plan -> ApplyPlan;
+            reply: ApplyPlan { apply_plan } => apply_plan;
+            permission: Site;
+            targets: [Target::Site];
+            audit: false;
+            subject: None;
         }
 
         /// Lists accounts.
@@ -1906,6 +1921,8 @@ pub enum AdminReply {
         found_accounts: Vec<AccountWithUsage>,
         next: Option<Address>,
     },
+    /// Changes that declarations require.
+    ApplyPlan { apply_plan: ApplyPlan },
     /// Results of an import, one per account.
     AccountsImported {
         imported_accounts: Vec<ImportOutcome>,

@@ -17,6 +17,7 @@ mod account;
 mod account_import;
 mod account_sync;
 mod administrator;
+mod apply;
 mod audit;
 mod backend;
 mod backup;
@@ -74,6 +75,10 @@ pub use account::{
 };
 pub use account_import::{
     IMPORTED_ACCOUNTS_MAX, ImportOutcome, ImportResult, ImportedAccount, ImportedSecret,
+};
+pub use apply::{
+    ApplyPlan, ApplyProblem, ApplyStep, Declaration, DeclaredAccount, DeclaredAlias,
+    DeclaredDomain, DeclaredQuota,
 };
 pub use audit::{LOGIN_UID_HEADER, login_uid};
 pub use backend::{

@@ -313,6 +313,9 @@ impl RequestHandler {
             AdminRequest::FolderRestore(request) => {
                 Box::pin(self.handle_folder_restore(request)).await
             }
+            AdminRequest::ApplyPlan { declarations } => {
+                Box::pin(self.plan_apply(declarations)).await
+            }
             AdminRequest::Rule(request) => Box::pin(self.handle_rule(request)).await,
             AdminRequest::MailboxList { address } => self.mailboxes(address).await,
             AdminRequest::MailboxWhere { address } => self.locate_account(address).await,

@@ -4,6 +4,7 @@ mod access;
 mod account_names;
 mod account_sync;
 mod app_passwords;
+mod apply;
 mod auto_rebalance;
 mod backends;
 mod custody;
@@ -87,6 +88,7 @@ fn health(not_ready_because: Vec<String>) -> ServerHealth {
     ServerHealth {
         ready: not_ready_because.is_empty(),
         usable: true,
+        not_synced_because: None,
         not_ready_because,
     }
 }

@@ -62,32 +62,9 @@ impl RequestHandler {
     }
 
     async fn add_rule(&self, new: NewRule) -> Result<RuleReply, AdminError> {
-        let now = Timestamp::now();
-        let lifetime = new.expires_in_seconds.map(Duration::from_secs);
-        if lifetime.is_some_and(|lifetime| lifetime.is_zero() || lifetime > LIFETIME_MAX) {
-            let text =
-                "a rule's lifetime must be between one second and 100 years; omit it for no expiry";
-            return Err(AdminError::Invalid(text.to_owned()));
-        }
-        let given = |text: Option<String>| text.filter(|text| !text.trim().is_empty());
-        let mut rule = Rule {
-            id: new_id()?,
-            conditions: parse_conditions(&new.conditions).map_err(AdminError::Invalid)?,
-            action: stored_action(new.action),
-            expires: lifetime.map(|lifetime| now.saturating_add(lifetime)),
-            comment: given(new.comment),
-            message: given(new.message),
-            created: now,
-            enforced: new.enforced,
-        };
-        rule.check().map_err(AdminError::Invalid)?;
+        let mut rule = checked_rule(&new)?;
         let owner = self.rule_owner(&new.scope).await?;
         if rule.enforced {
-            if owner != PolicySubject::Site {
-                let text = "only a rule of the site can be enforced; to limit it to a domain or an \
-                            account, use a recipient condition";
-                return Err(AdminError::Invalid(text.to_owned()));
-            }
             self.mailstore.require(Feature::EnforcedRules).await??;
         }
         let (key, directory) = (rule.key(owner.clone()), &*self.directory);
@@ -241,6 +218,35 @@ impl RequestHandler {
             )),
         }
     }
+}
+
+/// Converts a new rule to its stored form, with the checks that need no directory.
+pub(crate) fn checked_rule(new: &NewRule) -> Result<Rule, AdminError> {
+    let now = Timestamp::now();
+    let lifetime = new.expires_in_seconds.map(Duration::from_secs);
+    if lifetime.is_some_and(|lifetime| lifetime.is_zero() || lifetime > LIFETIME_MAX) {
+        let text =
+            "a rule's lifetime must be between one second and 100 years; omit it for no expiry";
+        return Err(AdminError::Invalid(text.to_owned()));
+    }
+    let given = |text: Option<String>| text.filter(|text| !text.trim().is_empty());
+    let rule = Rule {
+        id: new_id()?,
+        conditions: parse_conditions(&new.conditions).map_err(AdminError::Invalid)?,
+        action: stored_action(new.action),
+        expires: lifetime.map(|lifetime| now.saturating_add(lifetime)),
+        comment: given(new.comment.clone()),
+        message: given(new.message.clone()),
+        created: now,
+        enforced: new.enforced,
+    };
+    rule.check().map_err(AdminError::Invalid)?;
+    if rule.enforced && new.scope != RuleScope::default() {
+        let text = "only a rule of the site can be enforced; to limit it to a domain or an \
+                    account, use a recipient condition";
+        return Err(AdminError::Invalid(text.to_owned()));
+    }
+    Ok(rule)
 }
 
 /// Deletes a record unless it has changed since it was read.

@@ -1,0 +1,104 @@
+//! Plans of `mailrook apply`.
+//!
+//! Each change is tried on a draft of the directory, so the state machine's own checks find every
+//! refusal before anything changes. The steps of a plan are ordinary requests, which the caller
+//! sends: each is authorized, audited and checked again.
+
+mod accounts;
+mod aliases;
+mod domains;
+mod planner;
+mod rules;
+
+use std::collections::HashSet;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use mailrook_admin_api::{AdminReply, Declaration};
+use mailrook_store_api::{
+    DirectoryCalls,
+    meta::{
+        DirectoryContents, PolicyKind, PolicySelection, PolicySubject, SETTING_ABUSE,
+        SETTING_POSTMASTER, meta_list, meta_query,
+    },
+    policies,
+};
+use mailrook_types::{Domain, RecipientDelimiters};
+
+use self::planner::Planner;
+use crate::request_handler::{AdminError, AdminResult, RequestHandler};
+
+/// Kinds of policy records that a plan changes, or that can forbid a change.
+const POLICY_KINDS: [PolicyKind; 5] = [
+    PolicyKind::RULE,
+    PolicyKind::DISPLAY_NAME,
+    PolicyKind::DEFAULT_QUOTA,
+    PolicyKind::DOMAIN_LIMITS,
+    PolicyKind::LDAP_LINK,
+];
+
+/// Number of concurrent directory lookups; concurrent reads share a read barrier.
+const LOOKUPS_AT_ONCE: usize = 64;
+
+impl RequestHandler {
+    pub(super) async fn plan_apply(&self, declarations: Vec<Declaration>) -> AdminResult {
+        let mut contents = self.directory_contents().await?;
+        let mut domains = Vec::new();
+        for declaration in &declarations {
+            let Declaration::Domain(domain) = declaration else {
+                continue;
+            };
+            domains.push(domain.name.clone());
+            // Any policy record keeps a primary domain from becoming an alias domain.
+            let is_converted = domain.alias_of.is_some()
+                && (contents.domains.iter())
+                    .any(|of| of.domain == domain.name && of.alias_of.is_none());
+            if is_converted {
+                let own = PolicySelection::Referring(PolicySubject::Domain(domain.name.clone()));
+                let records = policies::records(&*self.directory, own).await?;
+                contents.policies.extend(records);
+            }
+        }
+        let lookups = stream::iter(domains).map(|domain| self.if_without_keys(domain));
+        let found: Vec<_> = lookups.buffered(LOOKUPS_AT_ONCE).try_collect().await?;
+        let without_keys: HashSet<Domain> = found.into_iter().flatten().collect();
+        let plan =
+            move || Planner::new(contents, without_keys).map(|planner| planner.plan(&declarations));
+        let planned = tokio::task::spawn_blocking(plan).await;
+        let apply_plan = planned.map_err(|error| AdminError::Internal(error.to_string()))??;
+        Ok(AdminReply::ApplyPlan { apply_plan })
+    }
+
+    /// Reads records before those that they refer to, so that concurrent additions leave no
+    /// reference dangling.
+    async fn directory_contents(&self) -> Result<DirectoryContents, AdminError> {
+        let directory = &*self.directory;
+        let mut contents = DirectoryContents::default();
+        for kind in POLICY_KINDS {
+            // Nodes of an older version cannot be asked for policy records.
+            if directory.setting(&kind.version_setting()).await?.is_some() {
+                let records = policies::records(directory, PolicySelection::Kind(kind)).await?;
+                contents.policies.extend(records);
+            }
+        }
+        for name in [
+            SETTING_POSTMASTER,
+            SETTING_ABUSE,
+            RecipientDelimiters::SETTING,
+        ] {
+            if let Some(value) = directory.setting(name).await? {
+                contents.settings.push((name, value));
+            }
+        }
+        contents.aliases = directory.list(meta_list::aliases(None)).all().await?;
+        contents.accounts = directory.list(meta_list::accounts(None)).all().await?;
+        contents.domains = directory.list(meta_list::domains()).all().await?;
+        let cluster = directory.read(meta_query::cluster_settings()).await?;
+        contents.feature_level = cluster.feature_level;
+        Ok(contents)
+    }
+
+    async fn if_without_keys(&self, domain: Domain) -> Result<Option<Domain>, AdminError> {
+        let keys = self.keys(&domain).await?;
+        Ok(keys.keys().is_empty().then_some(domain))
+    }
+}
