@@ -16,6 +16,7 @@ use super::{
     confirm::confirm,
     dependents::{Dependents, Postmasters, address_settings, settings_removal},
     forward,
+    if_missing::{IfMissing, found},
     lockout::{self, LockoutArguments},
     new_address,
     output::{fields, human_bytes},
@@ -49,6 +50,8 @@ pub enum Command {
         /// Maximum number of messages; "none" for no limit
         #[arg(long, value_parser = quota::parse_count, value_name = "N")]
         quota_messages: Option<LimitSetting>,
+        #[command(flatten)]
+        if_missing: IfMissing,
     },
     /// Import accounts with their password hashes, quotas and aliases from another server
     #[command(
@@ -198,17 +201,36 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             no_password,
             quota,
             quota_messages,
+            if_missing,
         } => {
-            let chosen = if no_password {
-                None
-            } else {
-                Some(source.obtain(&address, context)?)
+            let find = || {
+                let shown = found(context.send(AdminRequest::account_show(address.clone())));
+                shown.map(|shown| {
+                    shown.map(|(account, ..)| json!({"account": account, "password": null}))
+                })
             };
-            let password = chosen.as_ref().map(|chosen| chosen.secret.clone());
-            let quota_bytes = quota.and_then(LimitSetting::to_stored);
-            let quota_messages = quota_messages.and_then(LimitSetting::to_stored);
-            let call = AdminRequest::account_add(address, password, quota_bytes, quota_messages);
-            add(context, call, name, chosen)
+            // The server accepts a repeated request that has no password.
+            let changed = !no_password || if_missing.is_given || find()?.is_none();
+            let added = if_missing.add(&address.to_string(), context, find, || {
+                let chosen = if no_password {
+                    None
+                } else {
+                    Some(source.obtain(&address, context)?)
+                };
+                let password = chosen.as_ref().map(|chosen| chosen.secret.clone());
+                let quota_bytes = quota.and_then(LimitSetting::to_stored);
+                let quota_messages = quota_messages.and_then(LimitSetting::to_stored);
+                let call = AdminRequest::account_add(
+                    address.clone(),
+                    password,
+                    quota_bytes,
+                    quota_messages,
+                );
+                Ok((context.send(call)?, chosen))
+            })?;
+            added.map_or(Ok(()), |(account, chosen)| {
+                finish_add(context, account, name, chosen, changed)
+            })
         }
         Command::Import(arguments) => account_import::run(&arguments, context),
         Command::Sync(arguments) => account_sync::run(arguments, context),
@@ -322,13 +344,13 @@ fn remove(address: Address, yes: bool, context: &Context) -> Result<(), CliError
     Ok(())
 }
 
-fn add(
+fn finish_add(
     context: &Context,
-    call: AdminCall<AccountInfo>,
+    mut account: AccountInfo,
     name: Option<String>,
     chosen: Option<NewPassword>,
+    changed: bool,
 ) -> Result<(), CliError> {
-    let mut account = context.send(call)?;
     // The generated password is printed even if the name is refused.
     let named = name.map_or(Ok(()), |name| {
         let call = AdminRequest::account_name(account.user.clone(), name);
@@ -341,9 +363,10 @@ fn add(
             format!("{said}\nPassword: {password}")
         })
     };
-    context
-        .output
-        .print(&json!({"account": account, "password": generated}), text);
+    context.output.print(
+        &json!({"account": account, "password": generated, "changed": changed}),
+        text,
+    );
     named.map_err(|why| {
         CliError::Refused(format!(
             "the account was added without its name: {why}; set it with `mailrook account name`"

@@ -8,7 +8,9 @@ use serde_json::json;
 use super::{
     CliError, Context,
     dependents::{Dependents, address_settings, settings_removal},
-    domain, new_address,
+    domain,
+    if_missing::IfMissing,
+    new_address,
     output::{fields, table},
 };
 
@@ -28,6 +30,8 @@ pub enum Command {
         /// Targets of the alias: accounts, other aliases or remote addresses
         #[arg(value_parser = new_address::parse, required = true)]
         targets: Vec<Address>,
+        #[command(flatten)]
+        _if_missing: IfMissing,
     },
     /// List the aliases
     #[command(
@@ -94,7 +98,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         Command::List { domain } => list(domain, context),
         Command::Show { alias } => show(&alias, context),
         Command::Senders { alias, senders } => super::rule::alias_senders(alias, senders, context),
-        Command::Add { alias, targets } if is_anybody(&alias) => {
+        Command::Add { alias, targets, .. } if is_anybody(&alias) => {
             let [target] = targets.as_slice() else {
                 return Err(CliError::Usage(format!(
                     "the catch-all of {0} must be a single address: create an alias for these {1} \
@@ -117,7 +121,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                 ))),
             }
         }
-        Command::Add { alias, targets } => add(&alias, targets, context),
+        Command::Add { alias, targets, .. } => add(&alias, targets, context),
         Command::Remove { alias, targets } => remove(&alias, targets, context),
     }
 }
@@ -159,7 +163,8 @@ fn add(alias: &Address, targets: Vec<Address>, context: &Context) -> Result<(), 
         true => "Nothing changed.".to_owned(),
         false => format!("Added {}.", joined(&added)),
     };
-    let result = json!({"done": true, "added": added, "targets": after});
+    let result =
+        json!({"done": true, "changed": !added.is_empty(), "added": added, "targets": after});
     context.output.print(&result, || {
         format!("{change}\n{alias} expands to {}.", joined(&after))
     });

@@ -16,7 +16,7 @@ pub(super) fn add(
     let secret = context.send(AdminRequest::app_password_add(address, name, scopes))?;
     let password = secret.reveal();
     let text = || format!("App password: {password}");
-    (context.output).print(&json!({"app_password": password}), text);
+    (context.output).print(&json!({"app_password": password, "changed": true}), text);
     Ok(())
 }
 

@@ -6,7 +6,13 @@ use mailrook_admin_api::{
 };
 use mailrook_types::Address;
 
-use super::{CliError, Context, names::parse_address, new_address, output::table};
+use super::{
+    CliError, Context,
+    if_missing::{IfMissing, with_changed},
+    names::parse_address,
+    new_address,
+    output::table,
+};
 
 /// Subcommands of `mailrook account` that manage grants.
 #[derive(Debug, Subcommand)]
@@ -34,6 +40,8 @@ pub enum SendAsCommand {
         /// Account or alias address to send from
         #[arg(value_parser = parse_address)]
         address: Address,
+        #[command(flatten)]
+        _if_missing: IfMissing,
     },
     /// Revoke the permission to send from an address
     #[command(
@@ -76,6 +84,8 @@ pub enum TeamCommand {
         /// Accounts, or aliases whose members join the team
         #[arg(value_parser = parse_address, required = true)]
         members: Vec<Address>,
+        #[command(flatten)]
+        _if_missing: IfMissing,
     },
     /// Remove members from a team mailbox; its mail is kept
     #[command(
@@ -95,9 +105,9 @@ pub enum TeamCommand {
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     match command {
-        Command::SendAs(SendAsCommand::Add { account, address }) => {
-            change(DelegationRequest::send_as_add(account, address), context)
-        }
+        Command::SendAs(SendAsCommand::Add {
+            account, address, ..
+        }) => change(DelegationRequest::send_as_add(account, address), context),
         Command::SendAs(SendAsCommand::Remove { account, address }) => {
             change(DelegationRequest::send_as_remove(account, address), context)
         }
@@ -106,11 +116,13 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             let call = DelegationRequest::send_as_list(account);
             list(call, heads, "There are no send-as grants.", context)
         }
-        Command::Team(TeamCommand::Add { address, members }) => {
+        Command::Team(TeamCommand::Add {
+            address, members, ..
+        }) => {
             let reply = context.send(DelegationRequest::team_add(address.clone(), members))?;
             context
                 .output
-                .print(&reply, || match reply.account_created {
+                .print(&change_json(&reply), || match reply.account_created {
                     true => format!(
                         "Created {address}. It receives mail, and cannot log in.\n{}",
                         describe(&reply)
@@ -126,10 +138,17 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     }
 }
 
+fn change_json(reply: &DelegationReply) -> serde_json::Value {
+    let changed = reply.account_created || !reply.added.is_empty() || !reply.removed.is_empty();
+    with_changed(reply, changed)
+}
+
 /// Sends a call that changes grants, and prints the changes.
 pub(super) fn change(call: AdminCall<DelegationReply>, context: &Context) -> Result<(), CliError> {
     let reply = context.send(call)?;
-    context.output.print(&reply, || describe(&reply));
+    context
+        .output
+        .print(&change_json(&reply), || describe(&reply));
     Ok(())
 }
 

@@ -7,7 +7,10 @@ use mailrook_admin_api::{
 use mailrook_config::TimeSpan;
 use mailrook_types::Domain;
 
-use super::{CliError, Context, confirm, dkim_import, names::parse_domain, output::table};
+use super::{
+    CliError, Context, confirm, dkim_import, if_missing::IfMissing, names::parse_domain,
+    output::table,
+};
 
 /// Subcommands of `mailrook domain dkim`.
 #[derive(Debug, Subcommand)]
@@ -30,6 +33,8 @@ pub enum Command {
         /// DKIM selector; by default the algorithm and the date
         #[arg(long)]
         selector: Option<String>,
+        #[command(flatten)]
+        if_missing: IfMissing,
     },
     /// Sign with a key of OpenDKIM, rspamd or another signer, so that its DNS record stays valid
     #[command(
@@ -134,12 +139,16 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             domain,
             algorithm,
             selector,
+            if_missing,
         } => {
             let algorithms = match algorithm {
                 AlgorithmChoice::Rsa => vec![DkimKeyKind::Rsa],
                 AlgorithmChoice::Ed25519 => vec![DkimKeyKind::Ed25519],
                 AlgorithmChoice::Both => vec![DkimKeyKind::Rsa, DkimKeyKind::Ed25519],
             };
+            if if_missing.is_given {
+                return create_missing(domain, algorithms, selector, context);
+            }
             let made = context.send(AdminRequest::dkim_create(domain, algorithms, selector))?;
             context.output.print(&made, || {
                 made.iter().map(made_text).collect::<Vec<_>>().join("\n")
@@ -301,6 +310,36 @@ pub(super) fn key_table(keys: &[DkimKey], nothing: &str) -> String {
         heads.push("ROTATION");
     }
     table(&heads, &keys.iter().map(row).collect::<Vec<_>>(), nothing)
+}
+
+/// Creates keys for the algorithms that have none in use; with a selector, unless that is taken.
+fn create_missing(
+    domain: Domain,
+    mut algorithms: Vec<DkimKeyKind>,
+    selector: Option<String>,
+    context: &Context,
+) -> Result<(), CliError> {
+    for key in context.send(AdminRequest::dkim_list(domain.clone()))? {
+        // The keys of a pair have their algorithm as a suffix.
+        let stem = key
+            .selector
+            .trim_end_matches("-rsa")
+            .trim_end_matches("-ed25519");
+        let is_wanted = selector.as_ref().map_or(key.state != "retired", |name| {
+            name.eq_ignore_ascii_case(stem) || name.eq_ignore_ascii_case(&key.selector)
+        });
+        algorithms.retain(|kind| !is_wanted || *kind != key.algorithm);
+    }
+    let made = match algorithms.is_empty() {
+        true => Vec::new(),
+        false => context.send(AdminRequest::dkim_create(domain, algorithms, selector))?,
+    };
+    let result = serde_json::json!({"changed": !made.is_empty(), "dkim_keys": made});
+    context.output.print(&result, || match made.is_empty() {
+        true => "Nothing changed: the keys already exist.".to_owned(),
+        false => made.iter().map(made_text).collect::<Vec<_>>().join("\n"),
+    });
+    Ok(())
 }
 
 fn made_text(key: &DkimKey) -> String {

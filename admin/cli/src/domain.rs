@@ -9,6 +9,7 @@ use super::{
     CliError, Context, account, alias, confirm, delimiter,
     dependents::{domain_settings, settings_removal},
     dkim, domain_alias, domain_hosting,
+    if_missing::{IfMissing, with_changed},
     names::parse_domain,
     output::{fields, table},
     report,
@@ -27,6 +28,8 @@ pub enum Command {
         /// Domain name, such as example.org
         #[arg(value_parser = Domain::parse)]
         domain: Domain,
+        #[command(flatten)]
+        if_missing: IfMissing,
     },
     /// List the domains
     #[command(after_help = "Example:\n  mailrook domain list --json")]
@@ -130,39 +133,45 @@ pub enum Command {
 
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
-    let (request, said) = match command {
-        Command::List => return list(context),
-        Command::Show { domain } => return show(&domain, context),
-        Command::Delimiter(arguments) => return delimiter::run(&arguments, context),
-        Command::Dkim(command) => return dkim::run(command, context),
-        Command::Report(command) => return report::run(command, context),
-        Command::Alias(command) => return domain_alias::run(command, context),
-        Command::Rename(arguments) => return domain_alias::rename(&arguments, context),
-        Command::Usage { domain } => return domain_hosting::usage(domain, context),
-        Command::Limit(arguments) => return domain_hosting::limit(arguments, context),
-        Command::Suspend { domain, reason } => {
-            return domain_hosting::suspend(&domain, reason, context);
-        }
-        Command::Resume { domain } => return domain_hosting::resume(&domain, context),
-        Command::Dns { domain } => return dns(domain, context),
-        Command::Add { domain } => (
-            AdminRequest::DomainAdd {
-                domain: domain.clone(),
-                without_keys: false,
-            },
-            format!(
-                "Mail for {domain} is now accepted. DNS records to publish: mailrook domain dns {domain}"
-            ),
-        ),
-        Command::Remove { domain, yes } => return remove(&domain, yes, context),
-        Command::CatchAll { domain, target, .. } => return set_catch_all(context, domain, target),
-    };
-    let reply = context.ask(&request)?;
-    context.output.print(&reply, || match &reply {
-        AdminReply::Noted { note, .. } => format!("{said}\n{note}"),
-        _ => said,
+    match command {
+        Command::List => list(context),
+        Command::Show { domain } => show(&domain, context),
+        Command::Delimiter(arguments) => delimiter::run(&arguments, context),
+        Command::Dkim(command) => dkim::run(command, context),
+        Command::Report(command) => report::run(command, context),
+        Command::Alias(command) => domain_alias::run(command, context),
+        Command::Rename(arguments) => domain_alias::rename(&arguments, context),
+        Command::Usage { domain } => domain_hosting::usage(domain, context),
+        Command::Limit(arguments) => domain_hosting::limit(arguments, context),
+        Command::Suspend { domain, reason } => domain_hosting::suspend(&domain, reason, context),
+        Command::Resume { domain } => domain_hosting::resume(&domain, context),
+        Command::Dns { domain } => dns(domain, context),
+        Command::Add { domain, if_missing } => add(&domain, if_missing, context),
+        Command::Remove { domain, yes } => remove(&domain, yes, context),
+        Command::CatchAll { domain, target, .. } => set_catch_all(context, domain, target),
+    }
+}
+
+fn add(domain: &Domain, if_missing: IfMissing, context: &Context) -> Result<(), CliError> {
+    let exists = all(context)?.iter().any(|known| known.domain == *domain);
+    let mut said = format!(
+        "Mail for {domain} is now accepted. DNS records to publish: mailrook domain dns {domain}"
+    );
+    let find = || Ok(exists.then(|| json!({"done": true})));
+    let added = if_missing.add(domain.as_str(), context, find, || {
+        // An existing domain gets DKIM keys if it has none.
+        let changed = !exists
+            || context
+                .send(AdminRequest::dkim_list(domain.clone()))?
+                .is_empty();
+        let (note, reply) =
+            context.send_with_reply(AdminRequest::domain_add(domain.clone(), false))?;
+        let result = with_changed(&reply.to_json_value().unwrap_or_default(), changed);
+        said.extend(note.map(|note| format!("\n{note}")));
+        context.output.print(&result, || said);
+        Ok(())
     });
-    Ok(())
+    added.map(drop)
 }
 
 fn remove(domain: &Domain, yes: bool, context: &Context) -> Result<(), CliError> {
@@ -211,8 +220,12 @@ pub(super) fn set_catch_all(
         Some(target) => format!("Mail for unknown users of {domain} goes to {target}."),
         None => format!("Mail for unknown users of {domain} is rejected."),
     };
-    let reply = context.ask(&AdminRequest::DomainCatchAll { domain, target })?;
-    context.output.print(&reply, || said);
+    let is_set = |known: &DomainInfo| known.domain == domain && known.catch_all == target;
+    let changed = !all(context)?.iter().any(is_set);
+    context.send(AdminRequest::domain_catch_all(domain, target))?;
+    context
+        .output
+        .print(&json!({"done": true, "changed": changed}), || said);
     Ok(())
 }
 

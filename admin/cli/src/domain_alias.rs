@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::{
     CliError, Context, confirm, domain,
+    if_missing::IfMissing,
     names::parse_domain,
     output::{counted, table},
 };
@@ -30,6 +31,8 @@ pub enum Command {
         /// Existing domain that the alias domain points to
         #[arg(value_parser = parse_domain)]
         domain: Domain,
+        #[command(flatten)]
+        _if_missing: IfMissing,
     },
     /// Remove an alias domain, and stop accepting mail for it
     #[command(
@@ -69,7 +72,7 @@ pub struct RenameArguments {
 /// Runs `mailrook domain alias`.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     match command {
-        Command::Add { alias, domain } => add(alias, domain, context),
+        Command::Add { alias, domain, .. } => add(alias, domain, context),
         Command::Remove { alias, yes } => remove(alias, yes, context),
         Command::List => list(context),
     }

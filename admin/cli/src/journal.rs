@@ -5,7 +5,9 @@ use mailrook_admin_api::{JournalInfo, JournalReply, JournalRequest};
 use mailrook_types::Address;
 
 use super::{
-    CliError, Context, new_address,
+    CliError, Context,
+    if_missing::IfMissing,
+    new_address,
     output::{counted, table},
     scope::Scope,
 };
@@ -20,7 +22,12 @@ pub enum Command {
          mailrook journal add legal@example.org --account alice@example.org\n\n\
          Without --domain or --account, the journal covers the whole site."
     )]
-    Add(JournalArguments),
+    Add {
+        #[command(flatten)]
+        arguments: JournalArguments,
+        #[command(flatten)]
+        _if_missing: IfMissing,
+    },
     /// Stop sending copies of mail to an archive
     #[command(
         after_help = "Examples:\n  mailrook journal remove archive@example.org\n  \
@@ -56,7 +63,7 @@ impl From<JournalArguments> for JournalInfo {
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     let (is_add, call) = match command {
-        Command::Add(arguments) => (true, JournalRequest::add(arguments.into())),
+        Command::Add { arguments, .. } => (true, JournalRequest::add(arguments.into())),
         Command::Remove(arguments) => (false, JournalRequest::remove(arguments.into())),
         Command::List => {
             let reply = context.send(JournalRequest::list())?;

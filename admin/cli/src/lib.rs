@@ -10,6 +10,7 @@ mod account_sync;
 mod administrator;
 mod alias;
 mod app_password;
+mod apply;
 mod audit;
 mod autoexpunge;
 mod backend;
@@ -30,6 +31,7 @@ mod domain_alias;
 mod domain_hosting;
 mod erasure;
 mod forward;
+mod if_missing;
 mod journal;
 mod json_names;
 mod lockout;
@@ -53,6 +55,7 @@ mod random_password;
 mod remote;
 mod report;
 mod report_import;
+mod rolling_update;
 mod rule;
 mod scope;
 mod sending;
@@ -97,6 +100,13 @@ pub enum ServerCommand {
     /// Manage local domains, their DKIM keys and their reports
     #[command(subcommand)]
     Domain(domain::Command),
+    /// Make domains, accounts, aliases, quotas and access rules match a TOML file
+    #[command(
+        after_help = "Examples:\n  mailrook apply site.toml --dry-run\n  mailrook apply site.toml --wait 5m \
+         --json\n\nAnything that the file does not declare is left alone, and no password is replaced.\n\
+         docs/guides/accounts/apply.md describes the file."
+    )]
+    Apply(apply::Arguments),
     /// Manage ACME certificates
     #[command(subcommand)]
     Certificate(certificate::Command),
@@ -164,7 +174,7 @@ pub enum ServerCommand {
     Audit(audit::Arguments),
     /// Show server status
     #[command(
-        after_help = "Examples:\n  mailrook status\n  mailrook status --watch\n  mailrook status --json\n  mailrook status --ready > /dev/null"
+        after_help = "Examples:\n  mailrook status\n  mailrook status --watch\n  mailrook status --json\n  mailrook status --ready > /dev/null\n  mailrook status --safe-to-stop --wait 10m"
     )]
     Status(status::StatusArguments),
     /// Check DNS, certificates, ports, block lists and server health
@@ -193,6 +203,7 @@ pub enum ServerCommand {
 pub fn run(command: ServerCommand, context: &Context) -> Result<(), CliError> {
     match command {
         ServerCommand::Domain(command) => domain::run(command, context),
+        ServerCommand::Apply(arguments) => apply::run(&arguments, context),
         ServerCommand::Certificate(command) => certificate::run(command, context),
         ServerCommand::Account(command) => account::run(command, context),
         ServerCommand::Alias(command) => alias::run(command, context),

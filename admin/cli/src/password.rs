@@ -11,7 +11,7 @@ use mailrook_sasl::password_weakness;
 use mailrook_types::Address;
 use serde_json::json;
 
-use super::{CliError, Context, app_password, confirm, output::table};
+use super::{CliError, Context, app_password, confirm, if_missing::IfMissing, output::table};
 use crate::random_password::generate;
 
 /// Maximum bytes read for a password. Longer than any password; it guards against piping in the
@@ -41,6 +41,8 @@ pub enum Command {
         /// Source of the password
         #[command(flatten)]
         source: PasswordSource,
+        #[command(flatten)]
+        if_missing: IfMissing,
     },
     /// Replace a password
     #[command(
@@ -175,20 +177,26 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             address,
             name,
             scopes,
-            app: true,
-            ..
-        } => app_password::add(address, name, scopes, context),
-        Command::Add {
-            address,
-            name,
-            scopes,
+            app,
             source,
-            ..
+            if_missing,
         } => {
-            let chosen = source.obtain(&address, context)?;
-            let password = chosen.secret.clone();
-            let call = AdminRequest::password_add(address, name.clone(), scopes, password);
-            set(context, call, &name, &chosen)
+            let find = || -> Result<_, CliError> {
+                let all = context.send(AdminRequest::password_list(address.clone()))?;
+                let exists = all.iter().any(|known| known.name == name);
+                Ok(exists.then(|| json!({})))
+            };
+            let added = if_missing.add(&format!("the password {name:?}"), context, find, || {
+                if app {
+                    return app_password::add(address.clone(), name.clone(), scopes, context);
+                }
+                let chosen = source.obtain(&address, context)?;
+                let password = chosen.secret.clone();
+                let call =
+                    AdminRequest::password_add(address.clone(), name.clone(), scopes, password);
+                set(context, call, &name, &chosen)
+            });
+            added.map(drop)
         }
         Command::Set {
             address,
@@ -263,9 +271,10 @@ fn set(
             format!("{said}\nPassword: {password}")
         })
     };
-    context
-        .output
-        .print(&json!({"account": account, "password": generated}), text);
+    context.output.print(
+        &json!({"account": account, "password": generated, "changed": true}),
+        text,
+    );
     Ok(())
 }
 

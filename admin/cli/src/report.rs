@@ -14,6 +14,7 @@ use serde_json::json;
 
 use super::{
     CliError, Context,
+    if_missing::IfMissing,
     names::{parse_address, parse_domain},
     output::{counted, table},
     report_import,
@@ -62,6 +63,8 @@ pub enum MailboxCommand {
         /// Account to read reports from; an alias selects its member accounts
         #[arg(value_parser = parse_address)]
         address: Address,
+        #[command(flatten)]
+        _if_missing: IfMissing,
     },
     /// Stop reading reports from an account that was added with `add`
     #[command(after_help = "Example:\n  mailrook domain report mailbox remove dmarc@example.org")]
@@ -294,7 +297,7 @@ fn some_names(names: &BTreeSet<String>) -> String {
 fn run_mailbox(command: MailboxCommand, context: &Context) -> Result<(), CliError> {
     let (request, verb, unchanged) = match command {
         MailboxCommand::List => return list_mailboxes(context),
-        MailboxCommand::Add { address } => {
+        MailboxCommand::Add { address, .. } => {
             let unchanged = format!("{address} is already a report mailbox.");
             (ReportRequest::mailbox_add(address), "Added", unchanged)
         }

@@ -12,6 +12,7 @@ use mailrook_types::{Address, Domain};
 
 use super::{
     CliError, Context,
+    if_missing::with_changed,
     names::{bare, parse_address, parse_domain},
     output::table,
     scope::Scope,
@@ -226,7 +227,8 @@ fn add(rule: NewRule, context: &Context) -> Result<(), CliError> {
         rule,
         warning: warning.clone(),
     };
-    context.output.print(&reply, || text);
+    let result = with_changed(&reply, change != RuleChange::Unchanged);
+    context.output.print(&result, || text);
     if let Some(warning) = warning {
         context.output.warn(&warning);
     }

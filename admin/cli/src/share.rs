@@ -6,6 +6,7 @@ use mailrook_types::{Address, Rights};
 
 use super::{
     CliError, Context, delegation,
+    if_missing::with_changed,
     names::{bare, parse_address},
     output::table,
 };
@@ -111,9 +112,12 @@ fn set(share: ShareArguments, access: Option<&str>, context: &Context) -> Result
             true => format!("{grantee} has no rights to {mailbox} of {owner}."),
             false => format!("{grantee} has the rights {rights} to {mailbox} of {owner}."),
         };
-        let call = AdminRequest::mailbox_share(owner, mailbox, grantee, rights.to_string());
+        let before = mailbox_shares(&owner, context);
+        let call = AdminRequest::mailbox_share(owner.clone(), mailbox, grantee, rights.to_string());
         let (note, reply) = context.send_with_reply(call)?;
-        context.output.print(&reply, || note.unwrap_or(done));
+        let changed = mailbox_shares(&owner, context) != before;
+        let result = with_changed(&reply.to_json_value().unwrap_or_default(), changed);
+        context.output.print(&result, || note.unwrap_or(done));
         return Ok(());
     }
     let ShareGrantee::User(grantee) = grantee else {
@@ -145,7 +149,7 @@ fn unshare_account(owner: &Address, grantee: &Address, context: &Context) -> Res
     Err(CliError::Refused(refusal))
 }
 
-/// Fetches the shares of an account's single mailboxes for a hint; empty if the query fails.
+/// Fetches the shares of an account's single mailboxes; empty if the query fails.
 fn mailbox_shares(owner: &Address, context: &Context) -> Vec<MailboxShare> {
     let call = AdminRequest::mailbox_shares(owner.clone(), None);
     let mut shares = context.send(call).unwrap_or_default();

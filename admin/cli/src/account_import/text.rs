@@ -6,7 +6,7 @@ use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 pub(crate) struct Text {
     pub(crate) content: String,
     /// True if the encoding had to be guessed, because a line was neither UTF-8 nor UTF-16.
-    pub(super) is_guessed: bool,
+    pub(crate) is_guessed: bool,
 }
 
 pub(crate) fn decode(bytes: &[u8]) -> Result<Text, String> {

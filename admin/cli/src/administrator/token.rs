@@ -5,9 +5,13 @@ use std::io::{self, IsTerminal};
 use clap::Subcommand;
 use mailrook_admin_api::{AdminTokenInfo, AdministratorReply, AdministratorRequest};
 use mailrook_config::TimeSpan;
+use serde_json::json;
 
 use super::GrantArguments;
-use crate::{CliError, Context, output::table, password::quoted_names, point_in_time::parse_span};
+use crate::{
+    CliError, Context, if_missing::IfMissing, output::table, password::quoted_names,
+    point_in_time::parse_span,
+};
 
 /// Subcommands of `mailrook admin token`.
 #[derive(Debug, Subcommand)]
@@ -26,6 +30,8 @@ pub enum Command {
         /// Lifetime, such as 90d (default: until the token is removed)
         #[arg(long, value_parser = parse_span, value_name = "TIME")]
         expires: Option<TimeSpan>,
+        #[command(flatten)]
+        if_missing: IfMissing,
     },
     /// List the API tokens
     #[command(
@@ -50,13 +56,26 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             name,
             grant,
             expires,
+            if_missing,
         } => {
             let request = AdministratorRequest::token_add(
-                name,
+                name.clone(),
                 grant.into_grant()?,
                 expires.map(|TimeSpan(time)| time.as_secs()),
             );
-            (request, add_text)
+            let find = || -> Result<_, CliError> {
+                let mut reply = context.send(AdministratorRequest::token_list())?;
+                // An expired token is no success, so the server's refusal stands.
+                reply
+                    .tokens
+                    .retain(|info| info.name == name && !info.expired);
+                Ok((!reply.tokens.is_empty()).then(|| json!(reply)))
+            };
+            let token = format!("the token {name}");
+            if let Some(reply) = if_missing.add(&token, context, find, || context.send(request))? {
+                context.output.print(&reply, || add_text(&reply));
+            }
+            return Ok(());
         }
         Command::List => (AdministratorRequest::token_list(), list_text),
         Command::Remove { name } => (AdministratorRequest::token_remove(name), remove_text),
@@ -140,8 +159,6 @@ fn remove_text(reply: &AdministratorReply) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]

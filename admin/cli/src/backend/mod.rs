@@ -8,8 +8,13 @@ use mailrook_admin_api::{
     BackendProbe, BackendServer, BackendSetting, ClientAddressMethod,
 };
 use mailrook_types::{Address, Domain};
+use serde_json::json;
 
-use super::{CliError, Context, output::table};
+use super::{
+    CliError, Context,
+    if_missing::{IfMissing, found},
+    output::table,
+};
 use settings::Settings;
 
 /// Subcommands of `mailrook backend`.
@@ -27,6 +32,8 @@ pub enum Command {
         name: String,
         #[command(flatten)]
         settings: Box<Settings>,
+        #[command(flatten)]
+        if_missing: IfMissing,
     },
     /// Change the settings of a back end
     #[command(
@@ -127,10 +134,25 @@ impl Users {
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     match command {
-        Command::Add { name, settings } => {
+        Command::Add {
+            name,
+            settings,
+            if_missing,
+        } => {
             let next = format!("Check it: mailrook backend check {name}\n");
-            let settings = Box::new(settings.into_change()?);
-            show(AdminRequest::backend_add(name, settings), &next, context)
+            let find = || {
+                let shown = context.send(AdminRequest::backend_show(name.clone()));
+                found(shown.map(|backend| json!(backend)))
+            };
+            let added = if_missing.add(&format!("the back end {name}"), context, find, || {
+                let settings = Box::new(settings.into_change()?);
+                show(
+                    AdminRequest::backend_add(name.clone(), settings),
+                    &next,
+                    context,
+                )
+            });
+            added.map(drop)
         }
         Command::Set {
             name,
@@ -246,7 +268,12 @@ fn show(
     footer: &str,
     context: &Context,
 ) -> Result<(), CliError> {
+    let is_new = matches!(request.request, AdminRequest::BackendAdd { .. });
     let backend = context.send(request)?;
+    let mut result = json!(backend);
+    if is_new {
+        result["changed"] = json!(true);
+    }
     let or = |text: &Option<String>, none: &str| text.as_deref().unwrap_or(none).to_owned();
     let client_address = match backend.client_address {
         ClientAddressMethod::Xclient => "xclient",
@@ -278,7 +305,7 @@ fn show(
         ("accounts", backend.accounts.to_string()),
         ("domains", backend.domains.to_string()),
     ];
-    context.output.print(&backend, || {
+    context.output.print(&result, || {
         let lines = rows.map(|(name, value)| format!("{name:<19}{value}\n"));
         lines.concat() + footer
     });

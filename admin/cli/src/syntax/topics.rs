@@ -9,8 +9,8 @@ const TOPICS: &[(&str, &[Row])] = &[
         "Domains and accounts",
         &[
             (
-                "domain, alias",
-                "Domains, DNS records, DKIM keys, reports; aliases",
+                "domain, alias, apply",
+                "Domains, DNS, DKIM; aliases; a whole site from a file",
             ),
             (
                 "account, session",
