@@ -42,6 +42,8 @@ pub(super) struct Evaluator {
     mailboxes: Mailboxes,
     /// Address of the account.
     address: String,
+    /// Recipient delimiters of the site.
+    delimiters: String,
     limits: Limits,
     zone: Tz,
     /// Number of Sieve execution steps used for the current page of emails.
@@ -77,6 +79,7 @@ impl Evaluator {
         let record = methods.services.directory.account_by_id(account).await;
         let record = record.map_err(store_error)?;
         let record = record.ok_or(MethodErrorType::AccountNotFound)?;
+        let delimiters = methods.services.directory.recipient_delimiters().await;
         let configured = sieve.run_limits();
         Ok(Evaluator {
             script: Arc::new(script),
@@ -85,6 +88,7 @@ impl Evaluator {
             compiler: SetCompiler::default(),
             mailboxes,
             address: record.address.to_string(),
+            delimiters: delimiters.map_err(store_error)?.chars().collect(),
             limits: Limits {
                 redirects_max: configured.actions_max,
                 ..configured
@@ -130,11 +134,15 @@ impl Evaluator {
             to: &to,
             ..Envelope::default()
         };
+        let (delimiters, address) = (self.delimiters.clone(), self.address.clone());
+        let user = address.rsplit_once('@').map(|(user, _)| user);
         // With the time of receipt as `currentdate`, a repeated run decides the same.
         let mut input = Input::new(&message, envelope, email.received.as_secs());
         input.prefix = prefix;
         input.limits = self.limits;
         input.environment.zone = self.zone;
+        input.environment.subaddress_separators = &delimiters;
+        input.environment.recipient_user = user.filter(|user| !user.contains('+')).unwrap_or("");
         let outcome = self.run_to_end(&input);
         if let Some(error) = outcome.error {
             return Err(error.to_string());

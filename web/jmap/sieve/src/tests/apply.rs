@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use mailrook_store_api::{
     AppendRequest, Mailstore, PreparedMessage,
+    meta::MetaCommand,
     shard::{AccountOperation, MailboxRef},
 };
 use mailrook_types::{
@@ -307,4 +308,18 @@ async fn bad_arguments_are_refused() {
         assert_eq!(response["type"], "invalidArguments", "{name}: {response}");
     }
     assert_eq!(rig.contents("INBOX").await, ["one"]);
+}
+
+#[tokio::test]
+async fn detail_follows_the_sites_delimiter() {
+    let rig = Rig::new().await;
+    let (name, value) = ("recipient-delimiters".to_owned(), Some(b"-".to_vec()));
+    let command = MetaCommand::PutSetting { name, value };
+    mailrook_store_api::AccountDirectory::command(&rig.cluster, command)
+        .await
+        .unwrap();
+    let raw = "Received: by mx.a.test\r\n\tfor <u-shop@a.test>; date\r\nSubject: one\r\n\r\n";
+    rig.append_raw("INBOX", raw).await;
+    let script = r#"if envelope :detail "to" "shop" { addflag "shop"; }"#;
+    assert_eq!(counts(&rig.apply(script).await), [1, 0, 1, 0, 0]);
 }
