@@ -52,7 +52,7 @@ enum StoredAddressBook {
 /// The latest address claim of each peer.
 #[derive(Debug)]
 pub(crate) struct AddressBook {
-    path: PathBuf,
+    pub(crate) path: PathBuf,
     /// Latest address claim of each peer. The lock is never held during disk writes.
     claims: Mutex<AddressClaims>,
     generations: Arc<PeerGenerations>,

@@ -4,17 +4,17 @@
 //! a member is unreachable, this node queries a reachable one, and probes the addresses where the
 //! missing member might be. A fully connected cluster generates no discovery traffic.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use mailrook_cluster::{REPEATED_WARNING_INTERVAL, simulation::run_blocking};
 use mailrook_pacing::LogLimiter;
 use mailrook_supervisor::supervise;
-use mailrook_transport::{ClusterNetwork, LinkState, PeerStatus, TlsNetwork};
+use mailrook_transport::{AddressCache, ClusterNetwork, LinkState, PeerStatus, TlsNetwork};
 use mailrook_types::{Feature, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::{control_call, member_list::MemberList};
+use crate::{control_call, files, member_list::MemberList, resolved_addresses};
 
 /// Interval between discovery rounds; the same as the network's reconnect interval.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,11 +41,18 @@ pub struct AddressDiscovery {
 impl AddressDiscovery {
     /// Starts the task, which ends when the network is shut down.
     pub fn start(self) {
+        let resolved = self
+            .member_list
+            .address_book()
+            .path
+            .with_file_name(resolved_addresses::FILE);
+        resolved_addresses::load(&resolved, AddressCache::global());
         tokio::spawn(async move {
             tokio::select! {
                 () = self.network.wait_stopped() => {}
                 () = supervise("address-updates", || self.follow_address_book()) => {}
                 () = supervise("address-book", || self.save_address_book()) => {}
+                () = supervise("address-cache", || self.save_resolved_addresses(&resolved)) => {}
                 () = supervise("address-discovery", || self.search()) => {}
             }
         });
@@ -80,6 +87,24 @@ impl AddressDiscovery {
                 && UNSAVED.is_due()
             {
                 tracing::warn!(%error, "cannot save the addresses of other nodes");
+            }
+        }
+    }
+
+    async fn save_resolved_addresses(&self, path: &Path) {
+        let mut saved: Vec<u8> = Vec::new();
+        loop {
+            sleep(ROUND_INTERVAL).await;
+            let names = Vec::from_iter(self.network.peers().into_iter().map(|peer| peer.address));
+            let content = resolved_addresses::content(names.into_iter(), AddressCache::global());
+            let Some(content) = content.filter(|content| *content != saved) else {
+                continue;
+            };
+            let path = path.to_owned();
+            let save = move || files::replace(&path, &content).map(|()| content);
+            // A failed write is retried in the next round.
+            if let Ok(Ok(content)) = run_blocking(save).await {
+                saved = content;
             }
         }
     }

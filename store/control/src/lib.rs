@@ -44,6 +44,8 @@ mod recovered_groups;
 mod repair_service;
 mod replica_comparison;
 mod replica_repair;
+mod resolved_addresses;
+mod shared_settings;
 mod site_settings;
 mod slot_mover;
 mod wire;
@@ -63,7 +65,9 @@ pub use credential_store::{CredentialPresenter, NodeCredentialStatus, NodeCreden
 pub use digest::{DigestError, ReplicaDigest};
 pub use feature_levels::{FEATURE_LEVELS, FeatureLevelError, feature_levels_up_to};
 pub use files::FileError;
-pub use join::{JoinClusterError, JoinResponse, join_cluster, joining_node_id, renew_joining_key};
+pub use join::{
+    JoinClusterError, JoinResponse, NEW_NODE_FILE, join_cluster, joining_node_id, renew_joining_key,
+};
 pub use mailrook_transport::PeerCallError;
 pub use member_list::{MemberInfo, MemberList};
 pub use move_metrics::{AccountMoveMetrics, PAUSE_BUCKETS_MS};
@@ -74,5 +78,6 @@ pub use peer_service::{PeerService, PeerServices, call_peer};
 pub use recovered_groups::QuorumRecoveredGroups;
 pub use repair_service::RepairService;
 pub use replica_comparison::{ReplicaCheck, ReplicaChecks, ReplicaComparison, compare_replicas};
+pub use shared_settings::{SharedSettingsError, fetch_shared_settings};
 pub use site_settings::fetch_leader_preference;
 pub use slot_mover::{SLOTS_PER_MOVE, SlotMover, describe_slot_moves};

@@ -33,8 +33,8 @@ pub use network::{
 pub use node_names::{NodeName, set_node_names};
 pub use rejection::{PeerRejection, PeerRejectionCode};
 pub use tls::{
-    ChannelBinding, ConnectError, FEATURE_LEVEL_UNKNOWN, FormationConnection, FormationHandler,
-    FormationServer, HandshakePolicy, INTRODUCTION_BYTES_MAX, JOIN_BYTES_MAX, JoinRequestError,
-    JoinRequestHandler, PeerStatus, TlsCredentials, TlsNetwork, TlsNetworkOptions, WIRE_VERSIONS,
-    WireVersionRange, claimed_cluster, request_join,
+    AddressCache, ChannelBinding, ConnectError, FEATURE_LEVEL_UNKNOWN, FormationConnection,
+    FormationHandler, FormationServer, HandshakePolicy, INTRODUCTION_BYTES_MAX, JOIN_BYTES_MAX,
+    JoinRequestError, JoinRequestHandler, PeerStatus, TlsCredentials, TlsNetwork,
+    TlsNetworkOptions, WIRE_VERSIONS, WireVersionRange, claimed_cluster, request_join,
 };

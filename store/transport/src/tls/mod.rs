@@ -12,6 +12,7 @@
 //! ```
 
 mod accept;
+mod address_cache;
 mod client_requests;
 mod connect_error;
 mod connection;
@@ -35,6 +36,7 @@ mod tcp;
 mod tls_network;
 mod topology;
 
+pub use address_cache::AddressCache;
 pub use connect_error::ConnectError;
 pub use credentials::TlsCredentials;
 pub use formation::{ChannelBinding, FormationConnection, FormationHandler, FormationServer};

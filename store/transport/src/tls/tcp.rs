@@ -8,18 +8,12 @@ use tokio::{
     time::timeout,
 };
 
-use super::ConnectError;
+use super::{AddressCache, ConnectError};
 
 /// Connect timeout per address. During a network outage, attempts are retried about this often,
 /// because the kernel's own retransmissions (after 1, 3, 7 … seconds) would detect the recovery too
 /// late.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(800);
-
-/// Timeout for a DNS lookup.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Maximum number of addresses tried per name.
-const ADDRESSES_MAX: usize = 8;
 
 /// Time after which unacknowledged data causes the connection to be dropped.
 #[cfg(target_os = "linux")]
@@ -36,16 +30,14 @@ pub(crate) async fn connect(
     address: &str,
     on_resolved: impl FnOnce(&[SocketAddr]),
 ) -> Result<TcpStream, ConnectError> {
-    let addresses = timeout(LOOKUP_TIMEOUT, lookup_host(address)).await;
-    let addresses =
-        addresses.map_err(|_| ConnectError::other(format!("DNS lookup of {address} timed out")))?;
-    let addresses =
-        addresses.map_err(|error| ConnectError::other(format!("looking up {address}: {error}")))?;
-    let addresses: Vec<SocketAddr> = addresses.take(ADDRESSES_MAX).collect();
-    on_resolved(&addresses);
+    let resolved = AddressCache::global()
+        .resolve(address, look_up(address.to_owned()))
+        .await;
+    let resolved = resolved.map_err(ConnectError::Other)?;
+    on_resolved(&resolved.addresses);
     let mut last_error = None;
     let mut refused = true;
-    for address in addresses {
+    for address in resolved.addresses {
         let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
         let timed_out = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "no response"));
         match connected.unwrap_or_else(timed_out) {
@@ -59,6 +51,10 @@ pub(crate) async fn connect(
             }
         }
     }
+    // A refusal at a stale address does not prove that the node is down.
+    if let (Some(stale), Some(cause)) = (&resolved.stale_because, &last_error) {
+        return Err(ConnectError::Other(format!("{stale}; {cause}")));
+    }
     match last_error {
         Some(cause) if refused => Err(ConnectError::Refused(cause)),
         Some(cause) => Err(ConnectError::Other(cause)),
@@ -66,6 +62,10 @@ pub(crate) async fn connect(
             "{address} does not resolve to any IP address"
         ))),
     }
+}
+
+async fn look_up(name: String) -> io::Result<Vec<SocketAddr>> {
+    Ok(lookup_host(name).await?.collect())
 }
 
 /// Sets the socket options, on both inbound and outbound connections.
