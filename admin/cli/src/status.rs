@@ -23,6 +23,7 @@ use super::{
     memory::memory_lines,
     output::{counted, human_bytes, one_line, shard_name, table},
     queue::{missing, one_line_overview},
+    rolling_update,
 };
 
 /// Arguments of `mailrook status`.
@@ -31,7 +32,7 @@ pub struct StatusArguments {
     /// Refresh every second until Ctrl-C
     #[arg(long, conflicts_with = "json")]
     watch: bool,
-    /// Exit with status 3 unless the server is ready: for container health checks
+    /// Exit with status 3 unless the server is ready
     #[arg(long, conflicts_with = "watch")]
     ready: bool,
     /// Exit with status 1 if there is any problem: for cron and monitoring checks
@@ -40,6 +41,15 @@ pub struct StatusArguments {
     /// Clear this node's logged-error warnings before showing the status
     #[arg(long)]
     clear_errors: bool,
+    /// Only check that the server is ready and has caught up since it started; else exit with status 3
+    #[arg(long, group = "probe", conflicts_with_all = ["watch", "ready", "check"])]
+    synced: bool,
+    /// Only check that any one node can stop now without an outage; else exit with status 3
+    #[arg(long, group = "probe", conflicts_with_all = ["watch", "ready", "check"])]
+    safe_to_stop: bool,
+    /// Repeat --synced or --safe-to-stop until it passes, for at most this long, such as 10m
+    #[arg(long, value_name = "DURATION", value_parser = TimeSpan::parse, requires = "probe")]
+    wait: Option<TimeSpan>,
 }
 
 /// Output of `--json`.
@@ -60,6 +70,13 @@ const FOUND_CHARS_MAX: usize = 500;
 pub fn run(arguments: &StatusArguments, context: &Context) -> Result<(), CliError> {
     if arguments.clear_errors {
         context.ask(&AdminRequest::ClearErrors)?;
+    }
+    let wait = arguments.wait.map_or(Duration::ZERO, |wait| wait.0);
+    if arguments.synced {
+        return rolling_update::synced(wait, context);
+    }
+    if arguments.safe_to_stop {
+        return rolling_update::safe_to_stop(wait, context);
     }
     if arguments.watch {
         return watch(context);

@@ -31,12 +31,14 @@ mod published_records;
 mod queue;
 mod relay;
 mod reports;
+mod rolling_update;
 mod route_sources;
 mod scrub;
 mod site;
 mod smtp_clients;
 mod spam_filter;
 mod spf;
+mod spf_listing;
 #[cfg(test)]
 mod testing;
 mod tlsrpt;
@@ -57,9 +59,11 @@ pub use loss_forecast::stopped_mail;
 pub use node::{CLOCK_OFF_MS, SEEDS_ADVICE, clock_off, problems};
 pub use old_copies::old_copy_advice;
 pub use published_records::check_records;
+pub use rolling_update::{check_safe_to_stop, check_synced};
 pub use site::SiteFacts;
 pub use smtp_clients::{unsigned_authors, withheld_signature};
 pub use spam_filter::BayesTraining;
+pub use spf_listing::{OutboundIdentity, SpfListing, check_spf_listing};
 pub use upgrade::{UPGRADE_ADVICE, downgrade_window};
 pub use verdict::overview;
 

@@ -6,7 +6,7 @@ use mailrook_types::ShardId;
 use super::findings_builder::FindingsBuilder;
 
 /// Minimum number of replicas with which a Raft group survives a node failure.
-const REDUNDANT_REPLICAS_MIN: usize = 3;
+pub(super) const REDUNDANT_REPLICAS_MIN: usize = 3;
 
 /// Describes which mail is affected if these Raft groups lose their quorum or run out of disk
 /// space, such as `all mail`; `None` if no mail is.

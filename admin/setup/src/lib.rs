@@ -26,6 +26,7 @@ mod ports;
 mod questions;
 mod report;
 mod self_signed;
+mod shared_settings;
 mod steps;
 mod temporary_server;
 
@@ -47,6 +48,7 @@ use mailrook_admin_cli::{CliError, Output, generate_password};
 use mailrook_config::{
     self, Config, DEFAULT_DATA_DIR, DnsServerAddress, Environment, ListenAddress,
 };
+use mailrook_control::{SharedSettingsError, fetch_shared_settings};
 use mailrook_dns::{
     DnsName,
     resolve::{LookupError, QueryType, open_resolver},
@@ -460,7 +462,40 @@ impl Setup<'_> {
             self.add_console(&mut planned, &address)?;
         }
         self.check_variables(&planned.config)?;
+        if let Some(token) = &self.token {
+            self.add_shared_settings(&mut planned, token)?;
+        }
         Ok(planned)
+    }
+
+    /// Adds the cluster's settings to a new configuration.
+    fn add_shared_settings(
+        &self,
+        planned: &mut PlannedConfiguration,
+        token: &JoinToken,
+    ) -> Result<(), CliError> {
+        let identity = mailrook_cluster::Node::read_identity(&planned.config.store_dir());
+        let will_join = !self.arguments.dry_run && matches!(identity, Ok(None));
+        let shared = match self.runtime.block_on(fetch_shared_settings(token)) {
+            Ok(text) => toml::from_str(&text).map_err(|error| error.to_string()),
+            // The join would fail too, and the next run would keep a file without the settings.
+            Err(SharedSettingsError::Failed(cause)) if will_join => {
+                return Err(CliError::Refused(format!("cannot join: {cause}")));
+            }
+            Err(error) => Err(error.to_string()),
+        };
+        let warnings = match shared {
+            Ok(shared) => shared_settings::add(&mut planned.text, &self.path, shared),
+            Err(cause) => vec![format!(
+                "cannot fetch the cluster's settings ({cause}); copy them from a member by hand"
+            )],
+        };
+        for warning in warnings {
+            self.output.warn(&warning);
+        }
+        planned.config = configuration::parse(&planned.text, &self.path)
+            .map_err(|error| CliError::Refused(error.to_string()))?;
+        Ok(())
     }
 
     /// Adds the admin console to a configuration without one.

@@ -38,6 +38,7 @@ mod relay;
 mod reports;
 mod rewrite;
 mod route_shaping;
+mod shared_settings;
 mod sieve;
 mod smtp;
 mod smtp_client;
@@ -94,6 +95,7 @@ pub use relay::{DEFAULT_SPOOL, LocalMailConfig, RelayConfig, spool_path};
 pub use reports::ReportsConfig;
 pub use rewrite::{RewriteConfig, RewriteScope};
 pub use route_shaping::{MailRouteSender, MailRouteShaping, MessageRate};
+pub use shared_settings::SharedSettings;
 pub use sieve::{SieveConfig, parse_time_zone};
 pub use smtp::{BareNewlineConfig, SmtpConfig};
 pub use smtp_client::{ClientPattern, ClientPreset, SigningDomain, SmtpClientConfig};
@@ -414,6 +416,7 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
     } = TopLevelKeys::read(root);
     let hostname = hostname.or_else(|| system_hostname(root));
     let acme = acme::read(&root.table("acme"));
+    let needs_port_80 = acme.as_ref().is_some_and(|acme| !acme.uses_dns());
     let listen = root.table("listen");
     let smtp = root.table("smtp");
     let imap = root.table("imap");
@@ -438,7 +441,7 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
         .max(imap_config.append_size_max);
     let mut config = Config {
         user,
-        listen: ListenConfig::read(&listen, &roles, acme.is_some()),
+        listen: ListenConfig::read(&listen, &roles, needs_port_80),
         roles,
         tls: listen::read_tls(&root.table("tls")),
         acme,

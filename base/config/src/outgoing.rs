@@ -33,6 +33,9 @@ settings! {
         /// Enables outbound delivery. If `false`, mail stays in the queue until delivery is enabled
         /// or the mail expires.
         send: bool = true, boolean;
+        /// Makes a [new node](../guides/cluster/nodes.md) leave outbound mail to the others until
+        /// SPF no longer fails it.
+        wait_for_spf: bool = true, boolean, reloadable;
         // Short at first, because most failures are greylisting or a restart, then at least the 30
         // minutes of RFC 5321 §4.5.4.1.
         /// Delays between delivery attempts, each from 1s to 7d; the last one repeats.

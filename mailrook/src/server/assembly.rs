@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock, atomic::AtomicBool};
 use mailrook_admin_cluster::{ClusterSessions, NetworkPeers, ScrubService, ShardLeaderHints};
 use mailrook_admin_server::{RequestHandler, ServerHost};
 use mailrook_backup_service::BackupService;
-use mailrook_config::Config;
+use mailrook_config::{Config, SharedSettings};
 use mailrook_filter::SpamFilter;
 use mailrook_health::{LeaderlessGroups, OverviewCache, QueueMetrics};
 use mailrook_migrate_service::MigrationService;
@@ -24,6 +24,7 @@ use super::{
     health::HealthMetrics,
     outgoing::OutgoingMail,
     peer_requests, reports,
+    rolling_update::RollingUpdateChecks,
     services::{Services, cpu_pool},
     store::StoreServices,
 };
@@ -86,6 +87,8 @@ pub(super) async fn running_server(
         crashes: bootstrap.crash_record.crashes(),
         stopping: AtomicBool::new(false),
         sheds_clients: AtomicBool::new(false),
+        rolling_update: RollingUpdateChecks::new(store.cluster.is_some()),
+        spf_standby: outgoing.map(OutgoingMail::standby),
         client_drain: Arc::new(RwLock::new(client_drain)),
         queue: QueueMetrics::new(outgoing.map(OutgoingMail::handle)),
         spool_health: Arc::default(),
@@ -100,6 +103,11 @@ pub(super) async fn running_server(
     if let Some(cluster) = &store.cluster {
         let peer_services = peer_requests::services(&running, &local);
         cluster.control_service.set_peer_services(peer_services);
+        let server = Arc::downgrade(&running);
+        cluster.control_service.set_shared_settings(move || {
+            let config = server.upgrade()?.config.read().clone();
+            toml::to_string(&SharedSettings::of(&config)).ok()
+        });
     }
     Ok(running)
 }

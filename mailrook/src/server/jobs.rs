@@ -40,6 +40,12 @@ pub(super) fn start(
         Box::pin(file_watch::run(running))
     });
     start_login_jobs(jobs, services);
+    if let Some(standby) = running.spf_standby.clone() {
+        let context = (standby, Arc::clone(running));
+        jobs.spawn("spf-standby", context, |(standby, running)| {
+            Box::pin(standby.run(running))
+        });
+    }
     if running.config.read().has_role(NodeRole::Front) {
         start_spool_pickup(jobs, running, services);
     }

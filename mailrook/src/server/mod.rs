@@ -34,6 +34,7 @@ mod peer_requests;
 mod readiness;
 mod reload;
 mod reports;
+mod rolling_update;
 mod running_server;
 mod search_dump;
 mod services;

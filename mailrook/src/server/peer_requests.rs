@@ -6,7 +6,7 @@ use mailrook_admin_cluster::{ErasureService, FaultsRequest, LocalNode, NodeFault
 use mailrook_control::{PeerCallError, PeerService, PeerServices};
 use mailrook_health::{HealthReport, HealthRequest};
 
-use super::running_server::RunningServer;
+use super::{outgoing::SenderRequest, running_server::RunningServer};
 
 /// Registers all services. The store holds the registry, so its references to the server are weak.
 pub fn services(running: &Arc<RunningServer>, local: &LocalNode) -> PeerServices {
@@ -36,6 +36,17 @@ pub fn services(running: &Arc<RunningServer>, local: &LocalNode) -> PeerServices
             let status = server.refreshed_local_status().await;
             let report = HealthReport::of(&status, &server.config.read());
             Ok(report.with_unreached(server.local_node().as_ref()))
+        }
+    });
+    let server = Arc::downgrade(running);
+    services.register(PeerService::Sender, move |_: SenderRequest| {
+        let server = upgrade(&server);
+        async move {
+            let server = server?;
+            let Some(standby) = server.spf_standby.clone() else {
+                return Ok(None);
+            };
+            Ok(standby.report(&server).await)
         }
     });
     let scrub = Arc::downgrade(&running.scrub);

@@ -80,9 +80,12 @@ impl RunningServer {
             Readiness::Leaving(why) => vec![why.to_owned()],
             Readiness::NotReady(reasons) => reasons,
         };
+        let mut not_synced_because = self.not_ready_because();
+        not_synced_because.extend(self.sync_obstacle());
         ServerHealth {
             ready: not_ready_because.is_empty(),
             usable: !stops && !self.is_cut_off(),
+            not_synced_because: Some(not_synced_because),
             not_ready_because,
         }
     }
@@ -171,6 +174,14 @@ impl HealthSource for RunningServer {
 
     fn listens(&self, service: &str) -> bool {
         self.listeners.listens(service)
+    }
+
+    fn sync_obstacle(&self) -> Option<String> {
+        self.rolling_update.sync_obstacle()
+    }
+
+    fn stop_obstacle(&self) -> BoxFuture<'_, Option<String>> {
+        async { self.rolling_update.check_safe_to_stop(self).await.err() }.boxed()
     }
 
     fn metrics(&self) -> BoxFuture<'_, String> {

@@ -109,6 +109,9 @@ pub struct RunningServer {
     pub(super) stopping: AtomicBool,
     /// Set while this node is degraded, and another can take its clients.
     pub(super) sheds_clients: AtomicBool,
+    pub(super) rolling_update: super::rolling_update::RollingUpdateChecks,
+    /// Keeps a new node from sending until SPF lists it; `None` on nodes that accept no mail.
+    pub(super) spf_standby: Option<Arc<super::outgoing::SpfStandby>>,
     /// Set while clients are being drained from this node.
     pub(super) client_drain: Arc<RwLock<Option<ClientDrain>>>,
     /// Metrics of the outbound queue.

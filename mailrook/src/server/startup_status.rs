@@ -75,6 +75,7 @@ impl mailrook_admin_server::StartupHost for StartupStatus {
             ready: false,
             usable: !peers.is_some_and(|peers| peers.may_go_on_without_this()),
             not_ready_because: vec![known.waits_for.clone()],
+            not_synced_because: Some(vec![known.waits_for.clone()]),
         }
     }
 
@@ -120,6 +121,20 @@ impl HealthSource for ProbeTarget {
     fn refuses(&self) -> Vec<String> {
         let running = self.running.get();
         running.map_or_else(Vec::new, |running| running.refuses())
+    }
+
+    fn sync_obstacle(&self) -> Option<String> {
+        match self.running.get() {
+            Some(running) => running.sync_obstacle(),
+            None => Some(self.starting.known.lock().waits_for.clone()),
+        }
+    }
+
+    fn stop_obstacle(&self) -> BoxFuture<'_, Option<String>> {
+        match self.running.get() {
+            Some(running) => running.stop_obstacle(),
+            None => std::future::ready(self.sync_obstacle()).boxed(),
+        }
     }
 
     fn metrics(&self) -> BoxFuture<'_, String> {

@@ -300,6 +300,9 @@ async fn setup_turns_a_single_server_into_a_cluster_that_a_second_node_joins() {
     let (code, printed, said) = cluster();
     assert_eq!(code, 0, "{printed}{said}");
 
+    let shared = "[smtp]\nrecipients_max = 500\n";
+    let text = fs::read_to_string(first.config()).unwrap();
+    fs::write(first.config(), text + shared).unwrap();
     let _first = first.serve();
     deliver(first.port("smtp"), ALICE, "before the others");
     let mut token = String::new();
@@ -345,6 +348,15 @@ async fn setup_turns_a_single_server_into_a_cluster_that_a_second_node_joins() {
         code == 0 && !printed.contains("Join the cluster"),
         "{printed}{said}"
     );
+
+    let text = fs::read_to_string(second.config()).unwrap();
+    assert!(text.contains(shared), "{text}");
+    // A used token gets no settings, and leaves no file without them.
+    let third = Machine::new(&dns);
+    let mut late = third.setup(&["--host-name", "mail3.example.test", "--join", "-"]);
+    late.args(["--node-address", &address(&third)]);
+    let (code, _, said) = typed(late, &token);
+    assert!(code == 1 && !third.config().exists(), "{said}");
 
     let _second = second.serve();
     assert_eq!(second.messages(), 1);

@@ -102,7 +102,7 @@ impl RunnerState {
 
     /// Like [`Self::claim_request`], with all limits multiplied by `factor`.
     fn scaled_claim_request(&self, factor: u32) -> Option<JobClaimRequest> {
-        if *self.stopping.borrow() {
+        if *self.stopping.borrow() || self.settings.standby.load(Ordering::Relaxed) {
             return None;
         }
         let room = (ACTIVE_JOBS_MAX * factor as usize)

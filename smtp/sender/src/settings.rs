@@ -1,6 +1,9 @@
 //! Queue runner settings and limits, with their rationale.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 
 use mailrook_config::OutgoingConfig;
 use mailrook_types::Domain;
@@ -100,6 +103,8 @@ pub struct QueueRunnerSettings {
     pub journal: Option<Arc<dyn QueueJournal>>,
     /// Maximum number of concurrent jobs per destination and shard, across all front ends.
     pub jobs_per_destination_max: u32,
+    /// While set, the runner claims no jobs, which leaves them to other front ends.
+    pub standby: Arc<AtomicBool>,
 }
 
 impl QueueRunnerSettings {
@@ -117,6 +122,7 @@ impl QueueRunnerSettings {
             shaper: None,
             journal: None,
             jobs_per_destination_max: 100,
+            standby: Arc::default(),
         }
     }
 

@@ -49,6 +49,18 @@ async fn what_is_queued_is_sent_and_gone() {
 }
 
 #[tokio::test]
+async fn runner_on_standby_claims_nothing_until_it_ends() {
+    let (rig, settings) = (Rig::new(), settings());
+    let standby = Arc::clone(&settings.standby);
+    standby.store(true, Ordering::Relaxed);
+    let (runner, _) = rig.runner_with(100, settings);
+    rig.queue(&["a@one.test"]).await;
+    assert!(runner.handle().claim_request().is_none());
+    standby.store(false, Ordering::Relaxed);
+    rig.until_empty().await;
+}
+
+#[tokio::test]
 async fn what_is_queued_here_goes_at_once() {
     let rig = Rig::new();
     let (runner, _) = rig.runner(100);

@@ -28,6 +28,8 @@ use crate::{
     wire::{self, ControlRequest, RemoteError},
 };
 
+type SettingsSource = Box<dyn Fn() -> Option<String> + Send + Sync>;
+
 /// Dependencies of the control service.
 pub struct ControlServiceContext {
     /// Weak reference to the node, valid while the node is open.
@@ -54,6 +56,7 @@ pub struct ControlService {
     copies: tokio::sync::Mutex<()>,
     join_attempts: JoinAttemptLimiter,
     peer_services: OnceLock<PeerServices>,
+    shared_settings: OnceLock<SettingsSource>,
     announced_members: AnnouncedMemberList,
 }
 
@@ -67,6 +70,12 @@ impl ControlService {
     /// call has an effect.
     pub fn set_peer_services(&self, services: PeerServices) {
         let _ = self.peer_services.set(services);
+    }
+
+    /// Registers the source for [`fetch_shared_settings`](crate::fetch_shared_settings). Only the
+    /// first call has an effect.
+    pub fn set_shared_settings(&self, source: impl Fn() -> Option<String> + Send + Sync + 'static) {
+        let _ = self.shared_settings.set(Box::new(source));
     }
 
     /// Returns the controller's latest member list announcement.

@@ -41,7 +41,7 @@ pub(crate) struct JoinRequest {
     pub(crate) restored: Vec<ShardId>,
 }
 
-/// Wire format of a join request. Variants are append-only.
+/// Wire format of a join request. Variants are append-only; `shared_settings` uses the index 127.
 #[derive(Serialize, Deserialize)]
 enum VersionedJoinRequest<T> {
     /// Request from a node with the store role.
@@ -201,6 +201,7 @@ pub async fn join_cluster(
     MemberList::open(folder.join(MEMBER_LIST_FILE), id)?.update_from_records(&joined.nodes)?;
     files.write(&key, &certificate, &joined.trusted)?;
     files.load()?;
+    files::replace(&folder.join(NEW_NODE_FILE), &[])?;
     // Create the data directory only after saving the certificate. A node without a certificate
     // would assume that it is the first in its cluster, and create a CA.
     match part {
@@ -226,6 +227,8 @@ pub fn joining_node_id(folder: &Path) -> Result<NodeId, FileError> {
     Ok(node_id_from_key(&key.public_key_der()))
 }
 
+/// Name of the empty file that marks a node as new. The server removes it once SPF accepts the node.
+pub const NEW_NODE_FILE: &str = "new-node";
 /// File name of the [`MemberList`].
 pub(crate) const MEMBER_LIST_FILE: &str = "nodes";
 /// File name of a joining node's key, which is removed once the join is complete.

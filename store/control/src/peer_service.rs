@@ -33,6 +33,8 @@ pub enum PeerService {
     Health,
     /// The background scrub.
     Scrub,
+    /// Source addresses of a node that sends outbound mail.
+    Sender,
     /// Client sessions, and the keys of TLS session tickets.
     Sessions,
 }

@@ -1,4 +1,5 @@
-//! Health and metrics over HTTP: `/livez`, `/readyz`, `/readyz/SERVICE`, `/metrics`.
+//! Health and metrics over HTTP: `/livez`, `/readyz`, `/readyz/SERVICE`, `/readyz/synced`,
+//! `/safe-to-stop`, `/metrics`.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -10,6 +11,9 @@ use mailrook_net::ClientConnection;
 
 /// Timeout for a request's header, which a probe sends immediately.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Path of the readiness probe that also waits for the node's replicas.
+const SYNCED_PATH: &str = "/readyz/synced";
 
 /// Services that can be probed individually.
 const SERVICES: [&str; 12] = [
@@ -49,6 +53,14 @@ pub trait HealthSource: Send + Sync + 'static {
     fn refuses(&self) -> Vec<String> {
         Vec::new()
     }
+    /// Reason why the node's replicas have not caught up since the process started.
+    fn sync_obstacle(&self) -> Option<String> {
+        None
+    }
+    /// Reason why stopping one node now could cause an outage.
+    fn stop_obstacle(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async { Some("this server is not in a cluster".to_owned()) })
+    }
     /// True if this service has an open listener.
     fn listens(&self, service: &str) -> bool;
     /// All metrics, in Prometheus's text format.
@@ -81,7 +93,15 @@ async fn respond(method: &Method, path: &str, health: &dyn HealthSource) -> Resp
             "only GET and HEAD are allowed\n".to_owned(),
         ),
         "/livez" => (StatusCode::OK, TEXT, "live\n".to_owned()),
-        "/readyz" => match health.readiness() {
+        "/safe-to-stop" => match health.stop_obstacle().await {
+            None => (StatusCode::OK, TEXT, "safe to stop one node\n".to_owned()),
+            Some(why) => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                TEXT,
+                format!("not safe to stop a node: {why}\n"),
+            ),
+        },
+        "/readyz" | SYNCED_PATH => match readiness(path, health) {
             Readiness::Ready => {
                 // Still report ready: clients can read mail, and delete it to free space.
                 let refused = health.refuses().into_iter();
@@ -113,7 +133,9 @@ async fn respond(method: &Method, path: &str, health: &dyn HealthSource) -> Resp
             None => (
                 StatusCode::NOT_FOUND,
                 TEXT,
-                "available paths: /livez, /readyz, /readyz/SERVICE and /metrics\n".to_owned(),
+                "available paths: /livez, /readyz, /readyz/SERVICE, /readyz/synced, \
+                 /safe-to-stop and /metrics\n"
+                    .to_owned(),
             ),
         },
     };
@@ -123,6 +145,13 @@ async fn respond(method: &Method, path: &str, health: &dyn HealthSource) -> Resp
         .headers_mut()
         .insert(header::CONTENT_TYPE, header::HeaderValue::from_static(kind));
     response
+}
+
+fn readiness(path: &str, health: &dyn HealthSource) -> Readiness {
+    match (health.readiness(), health.sync_obstacle()) {
+        (Readiness::Ready, Some(why)) if path == SYNCED_PATH => Readiness::NotReady(vec![why]),
+        (readiness, _) => readiness,
+    }
 }
 
 /// Readiness of one service. With `disable-on-404`, HAProxy treats 404 as draining (existing
@@ -177,6 +206,10 @@ mod tests {
     }
 
     impl HealthSource for Full {
+        fn sync_obstacle(&self) -> Option<String> {
+            Some("catching up".to_owned())
+        }
+
         fn readiness(&self) -> Readiness {
             Readiness::Ready
         }
@@ -233,6 +266,8 @@ mod tests {
             (&Full as &dyn HealthSource, "imaps", (200, "ready")),
             (&Full, "https", (200, "ready")),
             (&Full, "acme", (200, "ready")),
+            (&Full, "synced", (503, "not ready: catching up")),
+            (&Waiting(false), "synced", (200, "ready")),
             (&Full, "smtp", (503, "not ready: new mail is refused")),
             (
                 &Full,

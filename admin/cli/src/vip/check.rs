@@ -61,6 +61,7 @@ mod tests {
             ready,
             usable,
             not_ready_because: why,
+            not_synced_because: None,
         };
         [false, true].map(|must_be_ready| judge(&health, must_be_ready).is_ok())
     }

@@ -114,6 +114,11 @@ impl RunningServer {
         let front = self.acceptors.front();
         let suspects = front.forwarders().suspects(&default_gateways());
         problems.extend(forwarder_problem(&self.config.read(), &suspects));
+        problems.extend(
+            self.spf_standby
+                .as_ref()
+                .and_then(|standby| standby.problem(host)),
+        );
         let spool = self.config.read().local.spool.clone();
         problems.extend(spool_problems(host, &spool, &self.spool_health.read()));
         problems.extend(self.unusable_files.read().clone());

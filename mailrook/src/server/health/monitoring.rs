@@ -20,6 +20,10 @@ pub fn start_monitoring(jobs: &mut Supervisor, running: &Arc<RunningServer>, sto
         Box::pin(running.overview.run(&**running, shutdown))
     });
     if store.peers.is_some() {
+        let context = (Arc::clone(running), store.node.node_id());
+        jobs.spawn("replica-sync", context, |(running, node)| {
+            Box::pin(running.rolling_update.wait_until_synced(running, *node))
+        });
         jobs.spawn("client-shedding", Arc::clone(running), |running| {
             Box::pin(running.shed_clients_while_degraded())
         });

@@ -2,6 +2,7 @@
 //! message.
 
 mod settings;
+mod standby;
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,12 +23,15 @@ use mailrook_types::StoreClientId;
 use tokio::{task::JoinHandle, time::timeout};
 use tracing::info;
 
+pub use standby::{SenderRequest, SpfStandby};
+
 /// Timeout for flushing the remaining TLS report counters at shutdown.
 const LAST_REPORTS_MAX: Duration = Duration::from_secs(5);
 
 /// Outbound queue of a front end.
 pub struct OutgoingMail {
     runner: QueueRunner,
+    standby: Arc<SpfStandby>,
     reports: Option<TlsReportCounter>,
     sieve: Arc<SieveDelivery>,
     backends: BackendTransport,
@@ -57,6 +61,7 @@ impl OutgoingMail {
             .client_id()
             .await
             .map_err(|error| error.to_string())?;
+        let standby = Arc::new(SpfStandby::new(config, Arc::clone(&resolver)));
         let wants_reports = config.outgoing.send && config.outgoing.tls_reports;
         // Without a sender address, no reports are sent, so the counts would be unused.
         let wants_reports = wants_reports && config.reports.from.is_some();
@@ -85,6 +90,7 @@ impl OutgoingMail {
         }
         let mut settings = settings::sender(config)?;
         settings.tracer = tracer;
+        settings.standby = Arc::clone(&standby.is_active);
         let shaper = Arc::new(TrafficShaper::new(
             Arc::clone(&store) as _,
             settings.unreachable_retry_delay,
@@ -110,6 +116,7 @@ impl OutgoingMail {
         settings.dsn_signer = Some(signers);
         Ok(OutgoingMail {
             runner: QueueRunner::start(store, Arc::new(transport), id, settings),
+            standby,
             reports,
             sieve,
             backends,
@@ -150,6 +157,11 @@ impl OutgoingMail {
     /// Rates and pauses, for health reporting.
     pub fn shaper(&self) -> Arc<TrafficShaper> {
         Arc::clone(&self.shaper)
+    }
+
+    /// Standby of a new node.
+    pub fn standby(&self) -> Arc<SpfStandby> {
+        Arc::clone(&self.standby)
     }
 
     /// Handle of the queue runner, for locally submitted mail and metrics.

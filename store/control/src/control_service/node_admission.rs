@@ -10,7 +10,7 @@ use futures::{FutureExt, future::BoxFuture};
 use mailrook_meta::{ClusterCaRecord, MetaRefusal, meta_command, meta_query};
 use mailrook_store_api::DirectoryCalls;
 use mailrook_transport::{
-    ClusterCa, JoinRequestHandler, JoinToken, NODE_VALIDITY, NodeRequestError,
+    ClusterCa, JOIN_BYTES_MAX, JoinRequestHandler, JoinToken, NODE_VALIDITY, NodeRequestError,
 };
 use mailrook_types::{NodeId, ShardId};
 
@@ -19,6 +19,7 @@ use crate::{
     cluster_state,
     control_error::ControlError,
     join::{JoinRequest, JoinResponse, check_node_id, nodes_that_fit},
+    shared_settings::{self, SettingsResponse},
     wire,
 };
 
@@ -40,6 +41,15 @@ impl JoinRequestHandler for JoinService {
     ) -> BoxFuture<'static, Result<Bytes, NodeRequestError>> {
         let service = Arc::clone(&self.0);
         async move {
+            if let Some(secret) = shared_settings::read_request(&request) {
+                let settings = service.settings_for(peer.ip(), &secret).await;
+                let response: SettingsResponse = settings.map_err(|error| error.to_string());
+                let response = wire::encode_message(&response);
+                if response.len() > JOIN_BYTES_MAX {
+                    return Err(NodeRequestError::invalid("the settings are too large"));
+                }
+                return Ok(response);
+            }
             let request = JoinRequest::read(&request).map_err(NodeRequestError::invalid)?;
             let name = request.node.name.clone();
             let joined = service.admit_node(peer.ip(), request).await;
@@ -53,6 +63,21 @@ impl JoinRequestHandler for JoinService {
 }
 
 impl ControlService {
+    /// Returns the shared settings to the holder of an unused join token.
+    async fn settings_for(&self, peer: IpAddr, secret: &[u8; 16]) -> Result<String, ControlError> {
+        self.join_attempts.check(peer)?;
+        // No node has the ID zero, so a used token is invalid.
+        let is_valid = self
+            .is_token_valid(JoinToken::hash_secret(secret), NodeId(0))
+            .await?;
+        if !is_valid {
+            self.join_attempts.record_failure(peer);
+            return Err(MetaRefusal::NoSuchJoinToken.into());
+        }
+        let source = self.shared_settings.get().ok_or(ControlError::Starting)?;
+        source().ok_or(ControlError::Stopping)
+    }
+
     /// Admits a machine with a valid join token as a member.
     async fn admit_node(
         &self,

@@ -1,0 +1,160 @@
+//! The part of a member's configuration that a joining node copies: the settings on which nodes must
+//! agree, with the keys that they depend on. Of a secret in a file, only the path is included.
+
+use std::{collections::BTreeSet, path::Path};
+
+use serde::{Deserialize, Serialize};
+use toml::{Table, Value};
+
+use crate::{Config, ListenAddress, SettingTable, TableKind};
+
+/// Smallest valid configuration, which supplies the defaults.
+const MINIMAL: &str = "hostname = 'mail.invalid'\n[[tls.certificate]]\nchain = 'a'\nkey = 'b'\n";
+
+/// Settings in shared tables that name one machine, or that can embed a secret, as the zone of a
+/// commercial DNS list and the arguments of a command do.
+const WITHHELD: [&str; 5] = [
+    "acme.dns_hook",
+    "acme.names",
+    "filter.list",
+    "outgoing.route.helo",
+    "outgoing.route.source_addresses",
+];
+
+/// Settings for a joining node, sent as TOML. Fields may only be added.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SharedSettings {
+    /// Names of the settings that the administrator must set by hand.
+    pub withheld: BTreeSet<String>,
+    /// Values that differ from the defaults, in the layout of the configuration file.
+    pub tables: Table,
+}
+
+impl SharedSettings {
+    /// Selects the shared settings of an effective configuration.
+    pub fn of(config: &Config) -> SharedSettings {
+        let defaults = Config::parse(MINIMAL, Path::new("/mailrook.toml"));
+        let defaults = defaults
+            .ok()
+            .map(|defaults| Value::Table(to_table(&defaults)));
+        let mut shared = SharedSettings::default();
+        let mut tables = to_table(config);
+        shared.select(&mut tables, "", defaults.as_ref(), config);
+        SharedSettings { tables, ..shared }
+    }
+
+    /// Removes all that is not copied from the table at `path`.
+    fn select(&mut self, table: &mut Table, path: &str, defaults: Option<&Value>, config: &Config) {
+        for (key, mut value) in std::mem::take(table) {
+            let name = format!("{path}.{key}").trim_start_matches('.').to_owned();
+            // The default of `listen.acme` depends on `[acme]`.
+            let default = defaults
+                .and_then(|defaults| defaults.get(key.as_str()))
+                .filter(|_| path != "listen" && name != "listen");
+            if default == Some(&value) || !is_shared(&name, config) {
+                continue;
+            }
+            let is_unset = value.as_array().is_some_and(Vec::is_empty);
+            if (WITHHELD.contains(&name.as_str()) && !is_unset)
+                || config.cluster.may_differ.contains(&name)
+                || has_url_secret(&value)
+            {
+                self.withheld.insert(name);
+                continue;
+            }
+            if let Some(nested) = value.as_table_mut() {
+                self.select(nested, &name, default, config);
+            }
+            for row in value
+                .as_array_mut()
+                .into_iter()
+                .flatten()
+                .filter_map(Value::as_table_mut)
+            {
+                self.select(row, &name, None, config);
+            }
+            if !value.as_table().is_some_and(Table::is_empty) {
+                table.insert(key, value);
+            }
+        }
+    }
+}
+
+fn to_table(config: &Config) -> Table {
+    const TESTED: &str = "the tests show every setting as TOML, and read it again";
+    toml::from_str(&toml::to_string(config).expect(TESTED)).expect(TESTED)
+}
+
+/// True if the table or key with this dotted name is shared, at least in part.
+fn is_shared(name: &str, config: &Config) -> bool {
+    let is_portable = |addresses: &[ListenAddress]| {
+        addresses
+            .iter()
+            .all(|address| matches!(address, ListenAddress::Any(_)))
+    };
+    match name {
+        "listen" => true,
+        "listen.https" => !config.listen.https.is_empty() && is_portable(&config.listen.https),
+        "listen.acme" => config.acme.is_some() && is_portable(&config.listen.acme),
+        _ => SettingTable::all()
+            .iter()
+            .any(|table| table_shares(table, name)),
+    }
+}
+
+fn table_shares(table: &SettingTable, name: &str) -> bool {
+    // These tables do not work without their addresses and credentials.
+    let is_whole = table.kind != TableKind::Plain || table.name == "backup";
+    let key = name
+        .strip_prefix(table.name)
+        .and_then(|rest| rest.strip_prefix('.'));
+    table.settings.iter().any(|setting| {
+        setting.must_agree.is_some()
+            && (name == table.name || key.is_some_and(|key| is_whole || key == setting.key))
+    })
+}
+
+/// True for a URL with user information or a query (RFC 3986 §3.2.1, §3.4).
+fn has_url_secret(value: &Value) -> bool {
+    match value {
+        Value::String(text) => text.contains("://") && text.contains(['@', '?']),
+        Value::Array(values) => values.iter().any(has_url_secret),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(tables: &str) -> Config {
+        Config::parse(&format!("{MINIMAL}{tables}"), Path::new("/m.toml")).unwrap()
+    }
+
+    #[test]
+    fn shared_settings_reproduce_the_configuration() {
+        let member = parse(
+            "[listen]\nhttps = ['*:443']\n[acme]\naccept_terms = true\n[smtp]\nrecipients_max = 500\n\
+             [[hook]]\nkind = 'milter'\naddress = 'unix:/run/a'\n\
+             [[outgoing.route]]\ndomain = '*'\nhost = 'a.test'\nuser = 'u'\npassword_file = 'p'\n",
+        );
+        let shared = SharedSettings::of(&member);
+        assert!(shared.withheld.is_empty(), "{shared:?}");
+        assert_eq!(parse(&shared.tables.to_string()), member);
+    }
+
+    #[test]
+    fn local_settings_and_secrets_are_not_shared() {
+        let shared = SharedSettings::of(&parse(
+            "[listen]\nhttps = ['127.0.0.1:443']\n[outgoing]\nsource_addresses = ['127.0.0.2']\n\
+             [[filter.list]]\nzone = 'key.list.test'\npoints = 3.0\n[smtp]\nrecipients_max = 500\n\
+             [cluster]\nname = 'n1'\nmay_differ = ['smtp.recipients_max']\n",
+        ));
+        assert!(shared.tables.is_empty(), "{shared:?}");
+        assert_eq!(
+            Vec::from_iter(shared.withheld),
+            ["filter.list", "smtp.recipients_max"]
+        );
+    }
+}
