@@ -134,7 +134,8 @@ impl TlsaRecord {
         }
     }
 
-    fn matches_bytes(&self, bytes: &[u8]) -> bool {
+    /// Compares the record with the DER of the part that its selector names.
+    pub fn matches_bytes(&self, bytes: &[u8]) -> bool {
         let by = |algorithm| digest::digest(algorithm, bytes).as_ref() == &*self.data;
         match self.matching_type {
             TlsaMatchingType::Exact => bytes == &*self.data,

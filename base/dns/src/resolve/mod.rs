@@ -14,6 +14,7 @@ mod server_list;
 mod special_use;
 mod upstream;
 mod validator;
+mod zone_lookup;
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -28,7 +29,9 @@ pub use cache::{
     ENTRY_BYTES_MIN, FAILURE_TTL, NEGATIVE_TTL_MAX, NEGATIVE_TTL_MIN, POSITIVE_TTL_MAX,
 };
 pub use probing::DnssecProbingResolver;
+pub(crate) use records::to_hickory_name;
 pub use resolver::{NameServers, Resolver, ResolverError, ResolverSettings};
+pub use zone_lookup::ZoneLookup;
 
 use crate::{DnsName, tlsa::TlsaRecord};
 

@@ -22,7 +22,7 @@ pub(super) fn record_type(kind: QueryType) -> RecordType {
 }
 
 /// Converts to a hickory name, whose labels may contain any octet (RFC 2181 §11).
-pub(super) fn to_hickory_name(name: &DnsName) -> Option<Name> {
+pub(crate) fn to_hickory_name(name: &DnsName) -> Option<Name> {
     let labels = name.as_str().split('.').map(str::as_bytes);
     let labels = labels.filter(|label| !label.is_empty());
     let mut name = Name::from_labels(labels).ok()?;

@@ -19,7 +19,7 @@ use super::{
 pub(super) const RESOLV_CONF: &str = "/etc/resolv.conf";
 
 /// DNS port (RFC 1035 §4.2).
-const PORT: u16 = 53;
+pub(super) const PORT: u16 = 53;
 
 /// Default server of resolv.conf(5): the local machine.
 const LOCAL_SERVER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), PORT);
