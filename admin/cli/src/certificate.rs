@@ -17,7 +17,7 @@ pub enum Command {
         /// Host name in the certificate; by default all certificates of this node
         #[arg(value_parser = Domain::parse)]
         name: Option<Domain>,
-        /// Replace the private key, which invalidates TLSA records for it
+        /// Replace the private key; with DANE, once its TLSA record is published
         #[arg(long)]
         new_key: bool,
     },

@@ -38,7 +38,7 @@ pub fn failed_orders(
 }
 
 /// Certificate files that are no longer renewed, such as one left by certbot. They take precedence
-/// over ACME certificates.
+/// over ACME certificates until they expire.
 fn stale_files(
     config: &Config,
     expiries: &[CertificateExpiry],
@@ -51,8 +51,8 @@ fn stale_files(
             && (files.iter()).any(|file| file.chain.display().to_string() == expiry.name)
     };
     let report = |expiry: &CertificateExpiry| {
-        let reason = "this file was not renewed, and [acme] does not renew files".to_owned();
-        let advice = "Remove its [[tls.certificate]] from the configuration and run `mailrook reload`, so that [acme] takes over.";
+        let reason = "this file was not renewed, and is replaced at its expiry only for the names that [acme] orders".to_owned();
+        let advice = "Remove its [[tls.certificate]] once [acme] has certificates for its names, and run `mailrook reload`.";
         problem(expiry.name.clone(), reason, advice)
     };
     expiries.iter().filter(is_stale).map(report).collect()

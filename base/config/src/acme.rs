@@ -7,8 +7,11 @@ use serde::Serialize;
 
 use super::{
     declaration::{defaults, settings},
-    reader::TableReader,
-    value::{self, ascii_address, boolean, parsed_string, path, single_line, string_list},
+    dns::DnsServerAddress,
+    reader::{TableReader, TomlValue},
+    value::{
+        self, TimeSpan, ascii_address, boolean, parsed_string, path, single_line, span, string_list,
+    },
 };
 
 /// ACME directory URL of Let's Encrypt.
@@ -54,6 +57,31 @@ settings! {
         /// Keeps the private key across renewals, so that TLSA records for
         /// [DANE](../guides/operations/certificates.md#keys-and-dane) stay valid.
         reuse_key: bool = true, boolean, agree(Acme);
+        /// Primary name server, with an optional port, that takes dynamic updates (RFC 2136) for
+        /// [DNS-01](../guides/operations/certificates.md#dns-01).
+        #[serde(skip_serializing_if = "Option::is_none")]
+        dns_update_server: Option<String>, parsed_string(update_server), example("ns1.example.org");
+        /// File with the TSIG key for `dns_update_server`, from `tsig-keygen` or `keymgr -t`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        dns_update_key_file: Option<PathBuf>, path, example("/etc/mailrook/acme.key");
+        /// Program, with arguments, that publishes DNS-01 records instead. It also gets `present`
+        /// or `cleanup`, the record's name, and its value.
+        dns_hook: Vec<String> = [], command, example(["/usr/local/bin/dns-hook"]);
+        /// Time after which `dns_hook` is killed.
+        dns_hook_timeout: TimeSpan = "2m", span("1s", "1h");
+        /// Addresses of the authoritative servers that must have a DNS-01 record before the CA is
+        /// asked to validate it.
+        dns_check_servers: Vec<DnsServerAddress> = [], string_list(DnsServerAddress::parse),
+            default_is("those in the zone's NS records");
+        /// Maximum time for a DNS-01 record to reach those servers.
+        dns_propagation_timeout: TimeSpan = "5m", span("1s", "2h");
+    }
+}
+
+impl AcmeConfig {
+    /// True if DNS-01 challenges are configured.
+    pub fn uses_dns(&self) -> bool {
+        self.dns_update_server.is_some() || !self.dns_hook.is_empty()
     }
 }
 
@@ -83,7 +111,44 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> Option<AcmeConfig> {
         let text = "acme.eab_key_id and acme.eab_key_file are expected together; the CA provides both values";
         section.reader.report(section.line_of(given), text);
     }
+    if config.dns_update_server.is_some() != config.dns_update_key_file.is_some() {
+        let given = match config.dns_update_server {
+            Some(_) => "dns_update_server",
+            None => "dns_update_key_file",
+        };
+        let text = "acme.dns_update_server and acme.dns_update_key_file are expected together";
+        section.reader.report(section.line_of(given), text);
+    }
+    if config.dns_update_server.is_some() && !config.dns_hook.is_empty() {
+        let text = "expected either acme.dns_update_server or acme.dns_hook, not both";
+        section.reader.report(section.line_of("dns_hook"), text);
+    }
     Some(config)
+}
+
+/// Parses a host or an IP address, and adds the default port.
+fn update_server(text: &str) -> Result<String, String> {
+    if let Ok(DnsServerAddress(address)) = DnsServerAddress::parse(text) {
+        return Ok(address.to_string());
+    }
+    let (host, port) = text.split_once(':').unwrap_or((text, "53"));
+    match (
+        value::hostname(host.trim_end_matches('.')),
+        port.parse::<u16>(),
+    ) {
+        (Ok(host), Ok(port)) => Ok(format!("{host}:{port}")),
+        _ => Err(format!(
+            "{text:?}: expected a name server, such as \"ns1.example.org\" or \"192.0.2.53:5353\""
+        )),
+    }
+}
+
+fn command(value: &TomlValue<'_, '_>) -> Result<Vec<String>, String> {
+    let words = string_list(|word| Ok(word.to_owned()))(value)?;
+    match words.first().is_none_or(|program| program.starts_with('/')) {
+        true => Ok(words),
+        false => Err("expected the absolute path of a program, then its arguments".to_owned()),
+    }
 }
 
 fn dns_name(text: &str) -> Result<Domain, String> {
@@ -132,6 +197,20 @@ mod tests {
     }
 
     #[test]
+    fn dns_challenges_need_no_listener() {
+        for keys in [
+            "dns_hook = ['/bin/hook', '-v']\ndns_check_servers = ['192.0.2.1']",
+            "dns_update_server = 'ns.b.test.'\ndns_update_key_file = '/k'",
+            "dns_update_server = '2001:db8::53'\ndns_update_key_file = '/k'",
+        ] {
+            let text = format!("hostname = 'm.test'\n[acme]\naccept_terms = true\n{keys}");
+            let config = crate::Config::parse(&text, std::path::Path::new("/etc/F")).unwrap();
+            assert_shown_whole(&config);
+            assert!(config.listen.acme.is_empty());
+        }
+    }
+
+    #[test]
     fn nothing_is_ordered_without_consent() {
         let terms = |text: &str| {
             let error = parse(text).unwrap_err();
@@ -147,6 +226,10 @@ mod tests {
             "eab_key_id = \"k\"",
             "eab_key_file = \"/k\"",
             "names = [\"mail\"]",
+            "dns_hook = ['hook']",
+            "dns_update_server = 'ns.b.test'",
+            "dns_update_server = 'ns.b.test:x'\ndns_update_key_file = '/k'",
+            "dns_update_server = 'ns.b.test'\ndns_update_key_file = '/k'\ndns_hook = ['/h']",
             "names = [\"192.0.2.1\"]",
         ] {
             let text = format!("[acme]\naccept_terms = true\n{wrong}");

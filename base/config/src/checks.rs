@@ -34,7 +34,8 @@ pub fn warnings(config: &Config) -> Vec<String> {
         ));
     }
     let listen = &config.listen;
-    if config.acme.is_some() && listen.acme.is_empty() && listen.https.is_empty() {
+    let needs_port = config.acme.as_ref().is_some_and(|acme| !acme.uses_dns());
+    if needs_port && listen.acme.is_empty() && listen.https.is_empty() {
         let text = "[acme] orders no certificates on this node: CAs validate names on port 80 or 443, and \
          the node listens on neither; set acme = [\"*:80\"] in [listen], unless another node \
          orders them";

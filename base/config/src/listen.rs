@@ -64,7 +64,7 @@ settings! {
         web: Vec<ListenAddress> = [], listen_addresses;
         /// ACME HTTP-01 challenges, which CAs send to port 80. Browsers are redirected to `https`.
         acme: Vec<ListenAddress> = [], listen_addresses,
-            default_is("`[]`; `[\"*:80\"]` with `[acme]` and the role `front` or `proxy`")
+            default_is("`[]`; `[\"*:80\"]` with `[acme]` and the role `front` or `proxy`, unless it uses DNS-01")
             => |_| default_acme(roles, orders_certificates);
     }
 }
@@ -79,7 +79,8 @@ pub struct TlsConfig {
 settings! {
     /// Certificate files. Repeat the table for more
     /// [certificates](../guides/operations/certificates.md); they are selected by SNI and take
-    /// precedence over ACME certificates. The server's user must be able to read them, but
+    /// precedence over ACME certificates until they expire.
+    /// The server's user must be able to read them, but
     /// certbot's directories are accessible to root only.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
     pub struct CertificateConfig for Array("tls.certificate") {

@@ -3,7 +3,7 @@
 mod leaf;
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     fmt, fs, io,
     path::{Path, PathBuf},
     sync::Arc,
@@ -121,6 +121,12 @@ struct Entry {
     end_point: Option<Arc<[u8]>>,
 }
 
+impl Entry {
+    fn is_expired(&self, now: Duration) -> bool {
+        self.validity.is_some_and(|(_, expires)| expires <= now)
+    }
+}
+
 impl Certificates {
     /// Reads certificates from files.
     pub fn from_files(files: &[CertificateFiles]) -> Result<Certificates, TlsCertificateError> {
@@ -226,17 +232,15 @@ impl Certificates {
 
     /// Merges configured certificates with ACME certificates. Configured ones take precedence,
     /// except self-generated ones, which are used only for names that no other certificate covers.
-    pub fn join(chosen: &Certificates, ordered: &Certificates) -> Certificates {
+    /// A certificate that has expired by `now` yields to valid ones.
+    pub fn join(chosen: &Certificates, ordered: &Certificates, now: Duration) -> Certificates {
         if ordered.is_empty() {
             return chosen.clone();
         }
         let (self_made, trusted): (Vec<&Entry>, Vec<&Entry>) = (chosen.entries.iter())
             .chain(&ordered.entries)
             .partition(|entry| entry.is_self_made);
-        let mut all = Certificates::default();
-        for entry in trusted {
-            all.add(entry.clone());
-        }
+        let mut all = Certificates::preferring_valid(&trusted, now);
         for entry in self_made {
             // The main name comes first, before "localhost" and IP addresses.
             let main_name = entry.dns_names.first();
@@ -245,6 +249,57 @@ impl Certificates {
             }
         }
         all
+    }
+
+    /// Gives the place of each expired certificate, which may be that of the default, to a valid
+    /// one for the same name. The expired one stays only for names that have no other.
+    fn preferring_valid(entries: &[&Entry], now: Duration) -> Certificates {
+        let mut valid = Certificates::default();
+        for &entry in entries.iter().filter(|entry| !entry.is_expired(now)) {
+            valid.add(entry.clone());
+        }
+        let (mut all, mut superseded) = (Certificates::default(), Vec::new());
+        let mut added = HashSet::new();
+        for &entry in entries {
+            let mut served = entry;
+            if entry.is_expired(now)
+                && let Some(successor) = valid.successor_of(entry)
+            {
+                served = successor;
+                superseded.push(entry.clone());
+            }
+            if added.insert(Arc::as_ptr(&served.key)) {
+                all.add(served.clone());
+            }
+        }
+        for mut entry in superseded {
+            entry.dns_names.retain(|name| valid.find(name).is_none());
+            if !entry.dns_names.is_empty() {
+                all.add(entry);
+            }
+        }
+        all
+    }
+
+    /// Returns the first certificate that shares a name with `old`, also through a wildcard.
+    fn successor_of(&self, old: &Entry) -> Option<&Entry> {
+        let mut only_old = Certificates::default();
+        only_old.add(old.clone());
+        let index = old.dns_names.iter().find_map(|name| self.find(name));
+        index.map(|index| &self.entries[index]).or_else(|| {
+            (self.entries.iter())
+                .find(|entry| (entry.dns_names.iter()).any(|name| only_old.find(name).is_some()))
+        })
+    }
+
+    /// Number of certificates that have expired by `now`.
+    pub(crate) fn expired_count(&self, now: Duration) -> usize {
+        self.entries.iter().filter(|it| it.is_expired(now)).count()
+    }
+
+    /// Start and end of validity of the certificate for this name.
+    pub(crate) fn validity_for(&self, name: &str) -> Option<(Duration, Duration)> {
+        self.entries[self.find(&name.to_ascii_lowercase())?].validity
     }
 
     /// True if a certificate that is not self-generated covers this name.
@@ -450,18 +505,47 @@ mod tests {
         };
         assert!(chosen.covers("IMAP.test") && !chosen.covers("mail.test"));
 
-        let all = Certificates::join(&chosen, &Certificates::default());
+        let all = Certificates::join(&chosen, &Certificates::default(), Duration::ZERO);
         assert_eq!(names(&all), ["self-made", "chosen"]);
-        let all = Certificates::join(&chosen, &ordered);
+        let all = Certificates::join(&chosen, &ordered, Duration::ZERO);
         assert_eq!(names(&all), ["chosen", "ordered", "self-made"]);
         assert_eq!(served(&all, "imap.test"), "chosen");
         assert_eq!(served(&all, "pop.test"), "ordered");
         assert_eq!(served(&all, "mail.test"), "self-made");
 
         ordered.append(read("ordered 2", &certificate_for(&["mail.test"])));
-        let all = Certificates::join(&chosen, &ordered);
+        let all = Certificates::join(&chosen, &ordered, Duration::ZERO);
         assert_eq!(names(&all), ["chosen", "ordered", "ordered 2"]);
         assert_eq!(served(&all, "mail.test"), "ordered 2");
+    }
+
+    #[test]
+    fn expiring_file_yields_to_a_valid_certificate() {
+        let year = Duration::from_secs(365 * 86_400);
+        for (names, remaining) in [("a.m.test", 1), ("b.m.test a.m.test", 2), ("*.m.test", 2)] {
+            let names: Vec<String> = names.split(' ').map(str::to_owned).collect();
+            let mut parameters = rcgen::CertificateParams::new(names).unwrap();
+            parameters.not_after = rcgen::date_time_ymd(3000, 1, 1);
+            let key = rcgen::KeyPair::generate().unwrap();
+            let file = CertificatePem {
+                chain: parameters.self_signed(&key).unwrap().pem().into_bytes(),
+                key: key.serialize_pem().into_bytes(),
+            };
+            let file = Certificates::from_pem(&[file]).unwrap();
+            let ordered = Certificates::from_pem(&[certificate_for(&["a.m.test"])]).unwrap();
+            let tls = crate::TlsAcceptor::new(file.clone(), Default::default()).unwrap();
+            tls.replace_ordered(ordered.clone()).unwrap();
+            assert_eq!(tls.chain(None), file.chain(None));
+            assert!(tls.has_chosen("a.m.test", |_| Duration::ZERO));
+            assert!(!tls.has_chosen("a.m.test", |lifetime| lifetime));
+
+            tls.retire_expired(year * 1_100).unwrap();
+            for name in [None, Some("a.m.test")] {
+                assert_eq!(tls.chain(name), ordered.chain(None));
+            }
+            assert_eq!(tls.expiries().len(), remaining);
+            assert_eq!(tls.covers("b.m.test"), remaining == 2);
+        }
     }
 
     #[test]

@@ -10,7 +10,7 @@ mod ticket_keys;
 use std::{
     io,
     sync::{Arc, OnceLock},
-    time::{Duration, Instant},
+    time::{Duration, Instant, UNIX_EPOCH},
 };
 
 use mailrook_pacing::LogLimiter;
@@ -124,6 +124,8 @@ struct CertificateSnapshot {
     /// One configuration per certificate, because tickets are bound to a certificate.
     configs: Vec<Arc<ServerConfig>>,
     certificates: Arc<Certificates>,
+    /// Time for which the certificates were selected, since the Unix epoch.
+    built: Duration,
 }
 
 /// Result of a handshake.
@@ -156,7 +158,7 @@ impl TlsAcceptor {
         settings: TlsHandshakeLimits,
     ) -> Result<TlsAcceptor, TlsCertificateError> {
         let ticket_keys = TicketKeys::new();
-        let snapshot = CertificateSnapshot::build(certificates.clone(), &ticket_keys)?;
+        let snapshot = CertificateSnapshot::build(certificates.clone(), &ticket_keys, unix_time())?;
         let current = RwLock::new(CurrentCertificates {
             chosen: certificates,
             ordered: Certificates::default(),
@@ -209,7 +211,7 @@ impl TlsAcceptor {
     }
 
     /// Replaces the ACME certificates, starting with the next handshake. They are used for names
-    /// that no configured certificate covers.
+    /// that no valid configured certificate covers.
     pub fn replace_ordered(&self, certificates: Certificates) -> Result<(), TlsCertificateError> {
         let mut current = self.0.current.write();
         current.snapshot = self.0.join(&current.chosen, &certificates)?;
@@ -226,9 +228,26 @@ impl TlsAcceptor {
         Arc::clone(&self.0.current.read().snapshot)
     }
 
-    /// True if a configured certificate covers this name.
-    pub fn has_chosen(&self, name: &str) -> bool {
-        self.0.current.read().chosen.covers(name)
+    /// Lets valid certificates take over from those that have expired by `now`, a time since the
+    /// Unix epoch.
+    pub fn retire_expired(&self, now: Duration) -> Result<(), TlsCertificateError> {
+        let snapshot = self.snapshot();
+        let served = &snapshot.certificates;
+        if served.expired_count(now) != served.expired_count(snapshot.built) {
+            let mut current = self.0.current.write();
+            let all = Certificates::join(&current.chosen, &current.ordered, now);
+            current.snapshot = CertificateSnapshot::build(all, &self.0.ticket_keys, now)?;
+        }
+        Ok(())
+    }
+
+    /// True if a configured certificate covers this name, and remains valid for a margin that is
+    /// computed from its lifetime.
+    pub fn has_chosen(&self, name: &str, margin: fn(Duration) -> Duration) -> bool {
+        let current = self.0.current.read();
+        let validity = current.chosen.validity_for(name);
+        current.chosen.covers(name)
+            && validity.is_none_or(|(from, to)| unix_time() + margin(to.saturating_sub(from)) < to)
     }
 
     /// True if an active certificate that is not self-generated covers this name.
@@ -297,14 +316,24 @@ impl AcceptorState {
         chosen: &Certificates,
         ordered: &Certificates,
     ) -> Result<Arc<CertificateSnapshot>, TlsCertificateError> {
-        CertificateSnapshot::build(Certificates::join(chosen, ordered), &self.ticket_keys)
+        let now = unix_time();
+        CertificateSnapshot::build(
+            Certificates::join(chosen, ordered, now),
+            &self.ticket_keys,
+            now,
+        )
     }
+}
+
+fn unix_time() -> Duration {
+    UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
 impl CertificateSnapshot {
     fn build(
         certificates: Certificates,
         ticket_keys: &TicketKeys,
+        built: Duration,
     ) -> Result<Arc<CertificateSnapshot>, TlsCertificateError> {
         if certificates.is_empty() {
             return Err(TlsCertificateError::NoCertificates);
@@ -330,6 +359,7 @@ impl CertificateSnapshot {
         Ok(Arc::new(CertificateSnapshot {
             configs,
             certificates,
+            built,
         }))
     }
 }

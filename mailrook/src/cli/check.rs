@@ -107,6 +107,7 @@ fn check_files(config: &Config) -> Result<(), String> {
     }
     if let Some(acme) = &config.acme {
         tls::external_account(acme)?;
+        mailrook_acme::check_dns_files(acme)?;
     }
     if !config.has_role(NodeRole::Front) {
         return Ok(());

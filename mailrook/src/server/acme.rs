@@ -11,15 +11,15 @@ use axum::Router;
 use futures::future::{BoxFuture, FutureExt, join_all};
 use mailrook_acme::{
     AcmeSettings, AcmeTiming, CertificateHost, CertificateManager, ChallengeKind, RenewalOutcome,
-    SharedState, StateError, StateFuture, WantedCertificate,
+    SharedState, StateError, StateFuture, TlsaLookup, WantedCertificate,
 };
 use mailrook_admin_server::AdminError;
 use mailrook_config::{AcmeConfig, Config};
 use mailrook_dns::{
     DnsName, Resolve,
-    resolve::{QueryType, open_resolver},
+    resolve::{QueryType, ZoneLookup, open_resolver},
 };
-use mailrook_doctor::OrderedName;
+use mailrook_doctor::{OrderedName, renewed_before};
 use mailrook_net::{Certificates, TlsAcceptor};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls as _, SharedTables, StoreError,
@@ -61,16 +61,17 @@ pub(super) async fn start(
         None => open_resolver(config.dns.resolver_settings(), config.dns.validation())
             .map_err(|error| error.to_string())?,
     };
+    let settings = settings(&config, acme)?;
     let host = OwnCertificates {
         running: Arc::downgrade(running),
         tls: tls.clone(),
         directory: Arc::clone(directory),
         dns,
+        zones: settings.dns.clone(),
         domains: Mutex::default(),
     };
     let entries = CertificateEntries(Arc::clone(tables));
-    let manager =
-        CertificateManager::new(settings(&config, acme)?, Arc::new(entries), Arc::new(host));
+    let manager = CertificateManager::new(settings, Arc::new(entries), Arc::new(host));
     tls.answer_challenges(Arc::clone(&manager) as _);
     match tokio::time::timeout(FIRST_READ_TIMEOUT, manager.refresh()).await {
         Ok(Ok(())) => {}
@@ -84,10 +85,12 @@ fn settings(config: &Config, acme: &AcmeConfig) -> Result<AcmeSettings, String> 
     let listen = &config.listen;
     let http = (!listen.acme.is_empty()).then_some(ChallengeKind::Http);
     let handshake = (!listen.https.is_empty()).then_some(ChallengeKind::TlsAlpn);
+    let dns = acme.uses_dns().then_some(ChallengeKind::Dns);
     Ok(AcmeSettings {
         acme: acme.clone(),
         roots: mailrook_net::trusted_roots(acme.ca_file.as_deref())?,
-        challenges: http.into_iter().chain(handshake).collect(),
+        challenges: http.into_iter().chain(dns).chain(handshake).collect(),
+        dns: ZoneLookup::new(config.dns.resolver_settings().servers),
         external_account: crate::tls::external_account(acme)?,
         timing: AcmeTiming::default(),
     })
@@ -114,8 +117,12 @@ pub(super) fn examined_names(config: &Config, tls: Option<&TlsAcceptor>) -> Vec<
     let Some(tls) = tls else {
         return Vec::new();
     };
+    // With DNS-01, the CA connects to none of them.
+    if config.acme.as_ref().is_some_and(AcmeConfig::uses_dns) {
+        return Vec::new();
+    }
     let names = own_names(config).into_iter();
-    let ordered = names.filter(|name| !tls.has_chosen(name.as_str()));
+    let ordered = names.filter(|name| !tls.has_chosen(name.as_str(), renewed_before));
     let port = if config.listen.acme.is_empty() {
         443
     } else {
@@ -136,6 +143,7 @@ struct OwnCertificates {
     tls: TlsAcceptor,
     directory: Arc<dyn AccountDirectory>,
     dns: Arc<dyn Resolve>,
+    zones: ZoneLookup,
     domains: Mutex<Option<(Instant, Vec<Domain>)>>,
 }
 
@@ -181,7 +189,7 @@ impl CertificateHost for OwnCertificates {
                 return Vec::new();
             };
             let config = running.config.read().clone();
-            let is_open = |name: &Domain| !self.tls.has_chosen(name.as_str());
+            let is_open = |name: &Domain| !self.tls.has_chosen(name.as_str(), renewed_before);
             let own = own_names(&config).into_iter().filter(is_open);
             let mut wanted: Vec<WantedCertificate> = own
                 .map(|name| WantedCertificate {
@@ -228,6 +236,28 @@ impl CertificateHost for OwnCertificates {
             led_here.map(|(name, _)| name.clone()).collect()
         }
         .boxed()
+    }
+
+    fn tlsa_records<'a>(&'a self, name: &'a Domain) -> BoxFuture<'a, TlsaLookup> {
+        async move {
+            match DnsName::parse(&format!("_25._tcp.{name}")) {
+                Ok(name) => self.zones.tlsa_records(&name).await,
+                // The name is too long to exist.
+                Err(_) => Ok((Vec::new(), Duration::ZERO)),
+            }
+        }
+        .boxed()
+    }
+
+    fn served_certificate(&self, name: &Domain) -> Option<Vec<u8>> {
+        let running = self.running.upgrade()?;
+        let has_files = !running.config.read().tls.certificate.is_empty();
+        let leaf = self
+            .tls
+            .chain(Some(name.as_str()))
+            .first()
+            .map(|leaf| leaf.to_vec());
+        leaf.filter(|_| has_files || self.tls.covers(name.as_str()))
     }
 
     fn install(&self, certificates: Certificates) {
@@ -360,8 +390,12 @@ pub(super) async fn renew(
              [listen], and restart."
         ));
     }
+    let dane = match new_key {
+        true => " If TLSA records exist, the new key waits for its own, which is shown there too.",
+        false => "",
+    };
     Ok(format!(
-        "Renewal requested for {names}. `mailrook status` shows the new expiry date, or the failure."
+        "Renewal requested for {names}. `mailrook status` shows the new expiry date, or the failure.{dane}"
     ))
 }
 

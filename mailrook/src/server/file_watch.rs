@@ -15,9 +15,10 @@ use std::{
 use mailrook_admin_api::{Finding, Severity, Subsystem};
 use mailrook_config::Config;
 use mailrook_net::{TlsAcceptor, load_secret, loaded_secret_files};
+use mailrook_types::Timestamp;
 use serde_json::Value;
 use tokio::{task::spawn_blocking, time::sleep};
-use tracing::info;
+use tracing::{info, warn};
 use zeroize::Zeroizing;
 
 use super::RunningServer;
@@ -70,6 +71,11 @@ fn poll(config: &Config, tls: Option<&TlsAcceptor>) -> Failures {
             }
             Some(Ok(false)) | None => {}
         }
+    }
+    if let Some(tls) = tls
+        && let Err(error) = tls.retire_expired(Timestamp::now().since_epoch())
+    {
+        warn!(%error, "cannot replace an expired certificate");
     }
     // A reload may have removed a file from the configuration.
     let settings = serde_json::to_value(config).unwrap_or_default();

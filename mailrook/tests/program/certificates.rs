@@ -78,22 +78,13 @@ fn acme_certificate_is_obtained_renewed_and_kept_across_restart() {
     );
     let config = folder.path().join("m.toml");
     let left_by_certbot = expired_certificate(folder.path(), "mail.example.test");
-    fs::write(&config, format!("{text}{left_by_certbot}")).unwrap();
+    let dns = crate::harness::failing_dns();
+    fs::write(&config, format!("{text}{dns}{left_by_certbot}")).unwrap();
     let start = || {
         let mut command = mailrook(&["serve", "--config"]);
         Server(command.arg(&config).stderr(Stdio::null()).spawn().unwrap())
     };
     let server = start();
-    let begun = Instant::now();
-    let advice = || status(&config)["failed_orders"].to_string();
-    while !advice().contains("Remove its [[tls.certificate]]") {
-        assert!(begun.elapsed() < Duration::from_secs(60), "{}", advice());
-        std::thread::sleep(Duration::from_millis(100));
-    }
-    fs::write(&config, text).unwrap();
-    let reloaded = mailrook(&["reload", "--config"]).arg(&config).output();
-    assert!(reloaded.unwrap().status.success());
-
     let begun = Instant::now();
     let names = ["mail.example.test", "imap.example.test"];
     let is_trusted = |name: &&str| issuer(imaps, name).contains("Pebble");

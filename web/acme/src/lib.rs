@@ -8,12 +8,14 @@
 //!
 //! - `schedule`: renewal times, and backoff after failures.
 //! - `order`: runs or resumes one order.
+//! - `dns_challenge`: TXT records for DNS-01.
 //! - `renewal_info`: the CA's advice on the time of a renewal.
 //! - `http_client`: requests to the CA.
 //!
 //! *Architecture Invariant:* this crate knows no store and opens no port. The process provides both.
 
 mod answer;
+mod dns_challenge;
 mod http_client;
 mod lease;
 mod manager;
@@ -23,9 +25,10 @@ mod renewal_info;
 mod schedule;
 mod state;
 
+pub use dns_challenge::check_dns_files;
 pub use manager::{
     AcmeSettings, AcmeTiming, CertificateHost, CertificateManager, CertificateProblem,
-    CertificateState, OrderFailure, RenewalOutcome, WantedCertificate,
+    CertificateState, OrderFailure, RenewalOutcome, TlsaLookup, WantedCertificate,
 };
 pub use order::{ChallengeKind, ExternalAccount};
 pub use state::{SharedState, StateError, StateFuture};

@@ -1,6 +1,7 @@
 //! Keeps a node's certificates valid.
 
 mod early_renewal;
+mod key_rollover;
 mod problems;
 
 use std::{
@@ -9,22 +10,31 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt};
 use mailrook_config::AcmeConfig;
+use mailrook_dns::{
+    resolve::{LookupError, ZoneLookup},
+    tlsa::TlsaRecord,
+};
 use mailrook_net::{CertificatePem, Certificates, TlsChallenges};
 use mailrook_pacing::Backoff;
 use mailrook_types::{Domain, Timestamp};
 use parking_lot::Mutex;
 use rustls::RootCertStore;
-use tokio::sync::{Notify, Semaphore};
+use tokio::{
+    sync::{Notify, Semaphore},
+    task::spawn_blocking,
+};
 use tracing::{debug, info, warn};
 
 use early_renewal::RenewalInfoQuery;
 pub use early_renewal::RenewalOutcome;
+use key_rollover::OrderKey;
 pub use problems::CertificateProblem;
 
 use crate::{
     ChallengeKind, ExternalAccount, SharedState, StateError, answer,
+    dns_challenge::{DnsSolver, check_dns_files},
     lease::ordering_lease,
     order::{OrderError, OrderRequest},
     record::{
@@ -55,6 +65,8 @@ pub struct AcmeSettings {
     /// Challenge types that this node supports. After a failure, the next type is tried. If empty,
     /// this node leaves ordering to other nodes.
     pub challenges: Vec<ChallengeKind>,
+    /// Lookups for DNS-01 challenges.
+    pub dns: ZoneLookup,
     /// Credentials that some CAs require for a new account.
     pub external_account: Option<ExternalAccount>,
     /// Timing parameters.
@@ -100,6 +112,9 @@ pub struct WantedCertificate {
     pub only_if_led_here: bool,
 }
 
+/// TLSA records, which may be none, with their TTL.
+pub type TlsaLookup = Result<(Vec<TlsaRecord>, Duration), LookupError>;
+
 /// Interface to the node that the manager obtains and installs certificates for.
 pub trait CertificateHost: Send + Sync + 'static {
     /// Certificates that the node needs, starting with the default for clients without SNI.
@@ -107,6 +122,12 @@ pub trait CertificateHost: Send + Sync + 'static {
 
     /// Returns those of `names` that resolve to this site.
     fn names_led_here<'a>(&'a self, names: &'a [Domain]) -> BoxFuture<'a, Vec<Domain>>;
+
+    /// Looks up the TLSA records for SMTP at this host.
+    fn tlsa_records<'a>(&'a self, name: &'a Domain) -> BoxFuture<'a, TlsaLookup>;
+
+    /// Returns the DER certificate served for this name, unless it is a temporary one.
+    fn served_certificate(&self, name: &Domain) -> Option<Vec<u8>>;
 
     /// Installs these certificates for all subsequent handshakes.
     fn install(&self, certificates: Certificates);
@@ -162,6 +183,12 @@ struct KnownRecords {
     /// Time since which the renewal loop has been unable to access the shared state, and the last
     /// error.
     state_error: Option<(Instant, StateError)>,
+    /// Reason for which a new key is not in use yet, by certificate ID.
+    waiting_keys: BTreeMap<String, String>,
+    /// Failure to remove DNS-01 records after a successful order, by certificate ID.
+    cleanup_errors: BTreeMap<String, String>,
+    /// Problem of the TSIG key file or the hook.
+    dns_file_error: Option<String>,
 }
 
 impl CertificateManager {
@@ -208,6 +235,7 @@ impl CertificateManager {
         self.refresh().await?;
         (self.renewal_queries.lock()).retain(|_, query| query.failure.is_none());
         self.lookups.lock().clear();
+        self.known.lock().cleanup_errors.clear();
         let failed: Vec<String> = {
             let known = self.known.lock();
             let failed = known.records.iter();
@@ -344,6 +372,12 @@ impl CertificateManager {
         wanted.retain(|wanted| !wanted.names.is_empty());
         let by_id = wanted.iter().map(|one| (one.id.to_string(), one.clone()));
         self.known.lock().wanted = by_id.collect();
+        if self.settings.acme.uses_dns() {
+            let acme = self.settings.acme.clone();
+            let checked = spawn_blocking(move || check_dns_files(&acme)).await;
+            self.known.lock().dns_file_error = checked.ok().and_then(Result::err);
+        }
+        self.advance_rollovers(&wanted).await?;
         if self.settings.challenges.is_empty() {
             return Ok(());
         }
@@ -383,7 +417,9 @@ impl CertificateManager {
     /// Returns the DNS names to order for a certificate; empty if it is not due for renewal.
     async fn due_names(&self, wanted: &WantedCertificate) -> Vec<Domain> {
         let record = self.known.lock().records.get(wanted.id.as_str()).cloned();
-        if !self.is_due(record.as_ref(), &wanted.names) {
+        let lacks_key = record.as_ref().is_none_or(|record| record.issued.is_none())
+            && (self.known.lock().waiting_keys).contains_key(wanted.id.as_str());
+        if lacks_key || !self.is_due(record.as_ref(), &wanted.names) {
             return Vec::new();
         }
         if !wanted.only_if_led_here {
@@ -444,13 +480,61 @@ impl CertificateManager {
         if !self.is_due(record.as_ref(), names) {
             return Ok(());
         }
-        let record = record.unwrap_or_default();
+        let mut record = record.unwrap_or_default();
+        let needs_new_key = (record.request.as_ref()).is_some_and(|request| request.new_key);
+        let reuse_key = self.settings.acme.reuse_key && !needs_new_key;
+        let required_key = match self.choose_key(id, names, reuse_key).await? {
+            OrderKey::Any => None,
+            OrderKey::Next(key) => Some(key),
+            OrderKey::Current(key) => {
+                if needs_new_key {
+                    // The rollover takes the place of the request.
+                    let taken = record.request.take();
+                    self.change_record(id, |stored| {
+                        if stored.request == taken {
+                            stored.request = None;
+                        }
+                    })
+                    .await?;
+                }
+                if key.is_none() || !self.is_due(Some(&record), names) {
+                    return Ok(());
+                }
+                key
+            }
+        };
+        (self.place_order(id, names, record, reuse_key, required_key)).await
+    }
+
+    /// Chooses the challenge type. The server's own names use only DNS-01 if it is configured; the
+    /// zones of hosted domains may be out of its reach.
+    fn challenge(&self, id: &str, attempts: u32) -> ChallengeKind {
+        let kinds = &self.settings.challenges;
+        let is_own = (self.known.lock().wanted.get(id)).is_some_and(|it| !it.only_if_led_here);
+        match is_own && kinds.contains(&ChallengeKind::Dns) {
+            true => ChallengeKind::Dns,
+            false => kinds[attempts as usize % kinds.len()],
+        }
+    }
+
+    async fn place_order(
+        &self,
+        id: &str,
+        names: &[Domain],
+        record: CertificateRecord,
+        reuse_key: bool,
+        required_key: Option<String>,
+    ) -> Result<(), StateError> {
         let settings = &self.settings;
         let directory = &settings.acme.directory;
         let names = &schedule::names_to_order(&record, names, Timestamp::now());
         let attempts = (record.failure_at(directory)).map_or(0, |failure| failure.attempts);
-        let kinds = &settings.challenges;
-        let needs_new_key = (record.request.as_ref()).is_some_and(|request| request.new_key);
+        let dns = DnsSolver {
+            acme: &settings.acme,
+            lookup: &settings.dns,
+            state: &*self.state,
+            id,
+        };
         let contact = settings.acme.email.as_ref().map(ToString::to_string);
         let request = OrderRequest {
             state: &*self.state,
@@ -459,16 +543,27 @@ impl CertificateManager {
             roots: &settings.roots,
             id,
             names,
-            challenge: kinds[attempts as usize % kinds.len()],
+            challenge: self.challenge(id, attempts),
+            dns: &dns,
             external_account: settings.external_account.as_ref(),
             profile: settings.acme.profile.as_deref(),
-            reuse_key: settings.acme.reuse_key && !needs_new_key,
+            reuse_key,
+            required_key: required_key.as_ref(),
             renewal_request: record.request_at(directory).map(|request| request.id),
             is_same_ca: (record.issued.as_ref())
                 .is_some_and(|issued| issued.directory == *directory),
         };
         info!(certificate = id, ?names, "ordering a certificate");
-        match request.carry_out().await {
+        let result = request.carry_out().boxed().await;
+        let cleaned = match settings.acme.uses_dns() {
+            true => dns.clean_up().boxed().await,
+            false => Ok(()),
+        };
+        // After a failed order, the records may never have been added.
+        if let (Ok(_), Err(error)) = (&result, cleaned) {
+            (self.known.lock().cleanup_errors).insert(id.to_owned(), error);
+        }
+        match result {
             Ok(issued) => {
                 self.keep_issued(id, names, &issued, record.request.as_ref())
                     .await

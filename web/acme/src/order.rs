@@ -17,6 +17,7 @@ use rustls::{
 
 use crate::{
     SharedState, StateError,
+    dns_challenge::DnsSolver,
     http_client::AuthorityClient,
     record::{
         self, AccountRecord, HTTP_ANSWER, ISSUED, IssuedRecord, ORDER, OrderRecord, TLS_ANSWER,
@@ -53,6 +54,8 @@ pub enum ChallengeKind {
     Http,
     /// TLS-ALPN-01: a handshake on port 443 (RFC 8737).
     TlsAlpn,
+    /// DNS-01: a TXT record (RFC 8555 §8.4).
+    Dns,
 }
 
 /// Credentials for external account binding (RFC 8555 §7.3.4).
@@ -131,10 +134,13 @@ pub(crate) struct OrderRequest<'a> {
     pub id: &'a str,
     pub names: &'a [Domain],
     pub challenge: ChallengeKind,
+    pub dns: &'a DnsSolver<'a>,
     pub external_account: Option<&'a ExternalAccount>,
     pub profile: Option<&'a str>,
     /// Keeps the private key of the current certificate.
     pub reuse_key: bool,
+    /// Private key that TLSA records require, as PEM. Overrides `reuse_key`.
+    pub required_key: Option<&'a String>,
     /// True if the current certificate is from the same CA.
     pub is_same_ca: bool,
     /// ID of the administrator's pending renewal request.
@@ -177,6 +183,10 @@ impl OrderClient<'_> {
         let account = self.account().await?;
         let (mut order, key) = self.open_order(&account, order_key).await?;
         if order.state().status == OrderStatus::Pending {
+            if self.request.challenge == ChallengeKind::Dns {
+                let values = self.dns_values(&mut order).await?;
+                (self.request.dns.publish(values).await).map_err(OrderError::new)?;
+            }
             self.answer_challenges(&mut order).await?;
             let checked = order.poll_ready(&retries()).await;
             if !matches!(checked, Ok(OrderStatus::Ready)) {
@@ -300,7 +310,10 @@ impl OrderClient<'_> {
         let is_same = |order: &OrderRecord| {
             order.directory == directory
                 && order.names == names
-                && (reuse_key || old_key != Some(&order.key))
+                && match self.request.required_key {
+                    Some(key) => *key == order.key,
+                    None => reuse_key || old_key != Some(&order.key),
+                }
         };
         if let Some(begun) = begun.filter(is_same) {
             let request = self.request.renewal_request;
@@ -325,7 +338,8 @@ impl OrderClient<'_> {
             .and_then(|issued| CertificateDer::from_pem_slice(issued.chain.as_bytes()).ok())
             .and_then(|leaf| renewal_info::identifier(&leaf));
         let order = self.new_order(account, &identifiers, replaces).await?;
-        let key = match old_key.filter(|key| reuse_key && KeyPair::from_pem(key).is_ok()) {
+        let reused = old_key.filter(|key| reuse_key && KeyPair::from_pem(key).is_ok());
+        let key = match self.request.required_key.or(reused) {
             Some(key) => key.clone(),
             None => KeyPair::generate()
                 .map_err(|error| OrderError::new(error.to_string()))?
@@ -381,6 +395,28 @@ impl OrderClient<'_> {
         }
     }
 
+    /// Returns each name that is not validated yet, with the value of its TXT record.
+    async fn dns_values(&self, order: &mut Order) -> Result<Vec<(String, String)>, OrderError> {
+        let mut values = Vec::new();
+        let mut authorizations = order.authorizations();
+        while let Some(authorization) = authorizations.next().await {
+            let mut authorization = match authorization {
+                Ok(authorization) => authorization,
+                Err(error) => return Err(self.explain(error).await),
+            };
+            let name = authorization.identifier().to_string();
+            // The CA must not choose the names at which records are published.
+            let is_ordered = self.request.names.iter().any(|own| own.as_str() == name);
+            if is_ordered
+                && authorization.status == AuthorizationStatus::Pending
+                && let Some(challenge) = authorization.challenge(ChallengeType::Dns01)
+            {
+                values.push((name, challenge.key_authorization().dns_value()));
+            }
+        }
+        Ok(values)
+    }
+
     /// Publishes a challenge response for each name that is not validated yet, and triggers
     /// validation.
     async fn answer_challenges(&self, order: &mut Order) -> Result<(), OrderError> {
@@ -407,18 +443,22 @@ impl OrderClient<'_> {
                 continue;
             }
             let answer = challenge.key_authorization();
-            let (key, value) = match kind {
-                ChallengeKind::Http => (
+            let entry = match kind {
+                ChallengeKind::Http => Some((
                     format!("{HTTP_ANSWER}{}", challenge.token),
                     answer.as_str().as_bytes().to_vec(),
-                ),
-                ChallengeKind::TlsAlpn => (
+                )),
+                ChallengeKind::TlsAlpn => Some((
                     format!("{TLS_ANSWER}{name}"),
                     answer.digest().as_ref().to_vec(),
-                ),
+                )),
+                // The records of all names are already published.
+                ChallengeKind::Dns => None,
             };
             // RFC 8555 §8.2: the CA may retry a failed validation for as long as it is processing.
-            state.put(&key, Some(value), Some(ORDER_LIFETIME)).await?;
+            if let Some((key, value)) = entry {
+                state.put(&key, Some(value), Some(ORDER_LIFETIME)).await?;
+            }
             if challenge.status == ChallengeStatus::Processing {
                 continue;
             }
@@ -495,6 +535,7 @@ impl ChallengeKind {
         match self {
             ChallengeKind::Http => ChallengeType::Http01,
             ChallengeKind::TlsAlpn => ChallengeType::TlsAlpn01,
+            ChallengeKind::Dns => ChallengeType::Dns01,
         }
     }
 
@@ -502,6 +543,7 @@ impl ChallengeKind {
         match self {
             ChallengeKind::Http => "http-01",
             ChallengeKind::TlsAlpn => "tls-alpn-01",
+            ChallengeKind::Dns => "dns-01",
         }
     }
 }

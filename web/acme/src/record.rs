@@ -8,6 +8,8 @@
 //! | `certificate/ID` | [`CertificateRecord`] | |
 //! | `issued/ID` | [`IssuedRecord`] | yes |
 //! | `order/ID` | [`OrderRecord`] of a pending order | yes |
+//! | `next-key/ID` | [`NextKeyRecord`] | yes |
+//! | `dns-01/ID` | list of each [`TxtRecord`] to clean up | |
 //! | `http-01/TOKEN` | response to an HTTP-01 challenge | |
 //! | `tls-alpn-01/NAME` | response to a TLS-ALPN-01 challenge | |
 //!
@@ -16,6 +18,7 @@
 use std::time::Duration;
 
 use instant_acme::AccountCredentials;
+use mailrook_dns::DnsName;
 use mailrook_types::Timestamp;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use sha2::{Digest, Sha256};
@@ -27,6 +30,8 @@ pub(crate) const LEASE: &str = "lease";
 pub(crate) const CERTIFICATE: &str = "certificate/";
 pub(crate) const ISSUED: &str = "issued/";
 pub(crate) const ORDER: &str = "order/";
+pub(crate) const NEXT_KEY: &str = "next-key/";
+pub(crate) const DNS_ANSWERS: &str = "dns-01/";
 pub(crate) const HTTP_ANSWER: &str = "http-01/";
 pub(crate) const TLS_ANSWER: &str = "tls-alpn-01/";
 
@@ -114,6 +119,25 @@ pub(crate) struct OrderRecord {
     /// ID of the [`RenewalRequest`] that was pending when the order was placed.
     #[serde(default)]
     pub renewal_request: Option<u32>,
+}
+
+/// Key that waits for its TLSA record.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct NextKeyRecord {
+    /// Private key, as PEM.
+    pub key: String,
+    /// Longest TTL that the TLSA records were seen with.
+    pub ttl_s: u64,
+    /// Unix time since which the key's record has been visible.
+    pub published: Option<i64>,
+}
+
+/// Response to a DNS-01 challenge.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct TxtRecord {
+    /// Owner name, after following aliases.
+    pub name: DnsName,
+    pub value: String,
 }
 
 impl IssuedRecord {

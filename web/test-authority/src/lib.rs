@@ -56,6 +56,19 @@ impl TestAuthority {
 
     /// Starts one that requires this external account: its key ID, and its key in Base64.
     pub fn start_with_binding(life: Duration, binding: Option<(&str, &str)>) -> TestAuthority {
+        TestAuthority::launch(life, binding, None)
+    }
+
+    /// Starts one that looks names up at this server.
+    pub fn start_with_dns(life: Duration, server: SocketAddr) -> TestAuthority {
+        TestAuthority::launch(life, None, Some(server))
+    }
+
+    fn launch(
+        life: Duration,
+        binding: Option<(&str, &str)>,
+        name_server: Option<SocketAddr>,
+    ) -> TestAuthority {
         let folder = tempfile::tempdir().unwrap();
         let roots = own_certificate(&folder);
         let ports = [(); 5].map(|()| reserve_port());
@@ -83,10 +96,11 @@ impl TestAuthority {
             &format!("-dns01=127.0.0.1:{dns}"),
             &format!("-management=127.0.0.1:{management}"),
         ]));
+        let name_server = name_server.unwrap_or(SocketAddr::from(([127, 0, 0, 1], dns)));
         let pebble = start(
             Command::new("pebble")
                 .args(["-config", &path("config.json")])
-                .args(["-dnsserver", &format!("127.0.0.1:{dns}")])
+                .args(["-dnsserver", &name_server.to_string()])
                 // Neither pauses, nor refused requests, nor names that count as checked by chance.
                 .env("PEBBLE_VA_NOSLEEP", "1")
                 .env("PEBBLE_WFE_NONCEREJECT", "0")

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::CertificateManager;
+use super::{CertificateManager, KnownRecords};
 use crate::schedule::is_staging;
 
 /// Grace period after startup during which a missing certificate is not reported.
@@ -28,7 +28,7 @@ impl CertificateManager {
         let known = self.known.lock();
         let queries = self.renewal_queries.lock();
         let own = &self.settings.acme.directory;
-        let mut problems = Vec::new();
+        let mut problems = dns_problems(&known);
         let mut add = |id: &str, reason: String, advice| {
             let id = id.to_owned();
             problems.push(CertificateProblem { id, reason, advice });
@@ -76,6 +76,7 @@ impl CertificateManager {
             }
             let is_missing = !wanted.only_if_led_here
                 && !known.issued.contains_key(id)
+                && !known.waiting_keys.contains_key(id)
                 && record.is_none_or(|record| record.failure.is_none());
             if is_missing && self.settings.challenges.is_empty() {
                 let reason =
@@ -107,4 +108,25 @@ impl CertificateManager {
         }
         problems
     }
+}
+
+fn dns_problems(known: &KnownRecords) -> Vec<CertificateProblem> {
+    let mut problems = Vec::new();
+    let mut add = |id: &str, reason: &str, advice: &'static str| {
+        let (id, reason) = (id.to_owned(), reason.to_owned());
+        problems.push(CertificateProblem { id, reason, advice });
+    };
+    if let Some(error) = &known.dns_file_error {
+        add("[acme]", error, "Correct the file, or renewals will fail.");
+    }
+    for (id, error) in &known.cleanup_errors {
+        let advice = "Delete the record yourself, and run `mailrook reload` on this node.";
+        add(id, error, advice);
+    }
+    for (id, reason) in &known.waiting_keys {
+        let advice = "Keep the TLSA records of both the old and the new key published until this \
+                      warning ends. The key then changes automatically.";
+        add(id, reason, advice);
+    }
+    problems
 }

@@ -1,5 +1,6 @@
 //! Orders at Pebble, the test server of Let's Encrypt: Debian's package `pebble`.
 
+mod dns;
 mod mock_ca;
 mod node;
 mod renewals;

@@ -8,6 +8,10 @@ use std::{
 
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_config::AcmeConfig;
+use mailrook_dns::{
+    DnsName,
+    resolve::{NameServers, ZoneLookup},
+};
 use mailrook_net::{
     CertificatePem, Certificates, ConnectionLimiter, ConnectionLimits, Listener, ListenerSettings,
     SELF_MADE_ISSUER, ShutdownTrigger, TlsAcceptor, TlsHandshakeLimits,
@@ -20,7 +24,9 @@ use tokio::{
 };
 
 use super::{shared_entries::SharedEntries, timing};
-use crate::{AcmeSettings, CertificateHost, CertificateManager, ChallengeKind, WantedCertificate};
+use crate::{
+    AcmeSettings, CertificateHost, CertificateManager, ChallengeKind, TlsaLookup, WantedCertificate,
+};
 
 /// A node with its certificates.
 pub struct Node {
@@ -40,6 +46,8 @@ impl Drop for Running {
 struct Host {
     tls: TlsAcceptor,
     wanted: Vec<WantedCertificate>,
+    /// Source of TLSA records, if the test has a name server.
+    dns: Option<ZoneLookup>,
 }
 
 impl CertificateHost for Host {
@@ -49,6 +57,24 @@ impl CertificateHost for Host {
 
     fn names_led_here<'a>(&'a self, names: &'a [Domain]) -> BoxFuture<'a, Vec<Domain>> {
         async { names.to_vec() }.boxed()
+    }
+
+    fn tlsa_records<'a>(&'a self, name: &'a Domain) -> BoxFuture<'a, TlsaLookup> {
+        let name = DnsName::parse(&format!("_25._tcp.{name}")).unwrap();
+        async move {
+            match &self.dns {
+                Some(dns) => dns.tlsa_records(&name).await,
+                None => Ok((Vec::new(), Duration::ZERO)),
+            }
+        }
+        .boxed()
+    }
+
+    fn served_certificate(&self, name: &Domain) -> Option<Vec<u8>> {
+        self.tls
+            .chain(Some(name.as_str()))
+            .first()
+            .map(|leaf| leaf.to_vec())
     }
 
     fn install(&self, certificates: Certificates) {
@@ -62,7 +88,7 @@ impl Node {
         Node::wanting(authority, entries, kind, &["mail.example.org"])
     }
 
-    /// Node that wants a certificate for each name.
+    /// Node that wants a certificate for each name, or each space-separated list of names.
     pub fn wanting(
         authority: &TestAuthority,
         entries: &SharedEntries,
@@ -82,16 +108,17 @@ impl Node {
     ) -> Node {
         let certificates = Certificates::from_pem(&[self_made()]).unwrap();
         let tls = TlsAcceptor::new(certificates, TlsHandshakeLimits::default()).unwrap();
-        let names = names.iter().map(|name| Domain::parse(name).unwrap());
-        let wanted = names.map(|name| WantedCertificate {
-            id: name.clone(),
-            names: vec![name],
-            only_if_led_here: false,
+        let wanted = names.iter().map(|list| {
+            let names: Vec<Domain> = list
+                .split(' ')
+                .map(|it| Domain::parse(it).unwrap())
+                .collect();
+            WantedCertificate {
+                id: names[0].clone(),
+                names,
+                only_if_led_here: false,
+            }
         });
-        let host = Host {
-            tls: tls.clone(),
-            wanted: wanted.collect(),
-        };
         let mut settings = AcmeSettings {
             acme: AcmeConfig {
                 directory: authority.directory.clone(),
@@ -100,10 +127,16 @@ impl Node {
             },
             roots: Arc::clone(&authority.roots),
             challenges: vec![kind],
+            dns: ZoneLookup::new(NameServers::Addresses(Vec::new())),
             external_account: None,
             timing: timing(),
         };
         change(&mut settings);
+        let host = Host {
+            tls: tls.clone(),
+            wanted: wanted.collect(),
+            dns: (kind == ChallengeKind::Dns).then(|| settings.dns.clone()),
+        };
         let manager = CertificateManager::new(settings, Arc::new(entries.clone()), Arc::new(host));
         tls.answer_challenges(Arc::clone(&manager) as _);
         Node { manager, tls }

@@ -11,8 +11,8 @@ use crate::{
     renewal_info,
 };
 
-const HOST: &str = "mail.example.org";
-const HOUR: Duration = Duration::from_secs(3_600);
+pub(super) const HOST: &str = "mail.example.org";
+pub(super) const HOUR: Duration = Duration::from_secs(3_600);
 
 fn node(
     ca: &TestAuthority,
@@ -28,17 +28,17 @@ fn node(
 }
 
 /// One pass of the manager, after which its view is current.
-async fn pass(node: &Node) {
+pub(super) async fn pass(node: &Node) {
     node.manager.work().await.unwrap();
     node.manager.refresh().await.unwrap();
 }
 
-fn failure(node: &Node, id: &str) -> Option<crate::OrderFailure> {
+pub(super) fn failure(node: &Node, id: &str) -> Option<crate::OrderFailure> {
     let states = node.manager.states();
     states.into_iter().find(|state| state.id == id)?.failure
 }
 
-async fn public_key(entries: &SharedEntries) -> Vec<u8> {
+pub(super) async fn public_key(entries: &SharedEntries) -> Vec<u8> {
     let issued: Option<IssuedRecord> = record::read(entries, &format!("issued/{HOST}"))
         .await
         .unwrap();
