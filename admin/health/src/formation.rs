@@ -26,6 +26,6 @@ pub fn cluster_secret_problem(node: &str, cause: &str) -> Finding {
     let found =
         format!("No node can join by the secret, or return after losing its disk: {cause}.");
     let advice = "Running nodes are not affected, and read the new file without a restart.";
-    let finding = Finding::new(Severity::Warning, "node", node, found);
+    let finding = Finding::new(Severity::Warning, "node", &node, found);
     finding.with_advice(advice).in_subsystem(Subsystem::Replica)
 }
