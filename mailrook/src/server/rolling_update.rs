@@ -37,18 +37,19 @@ impl RollingUpdateChecks {
         self.sync_obstacle.read().clone()
     }
 
-    /// Repeats the check until this node has synced.
+    /// Repeats the check until this node has synced. Never returns.
     pub async fn wait_until_synced(&self, server: &RunningServer, node: NodeId) {
         let mut backoff = SYNC_BACKOFF;
         while self.sync_obstacle().is_some() {
             sleep(backoff.next_delay()).await;
             let obstacle = match cluster_status(server).await {
                 Ok(Some(cluster)) => check_synced(&cluster, node.0).err(),
-                Ok(None) => return,
+                Ok(None) => None,
                 Err(cause) => Some(cause),
             };
             *self.sync_obstacle.write() = obstacle;
         }
+        std::future::pending::<()>().await;
     }
 
     /// Checks that any one node can stop now. A cached result could miss a node that just stopped.

@@ -58,5 +58,7 @@ async fn new_nodes_wait_for_spf_and_stay_synced_when_another_dies() {
                 (_, why) => Err(why),
             }
         });
+        let log = node.log();
+        assert!(!log.contains("ended before the shutdown"), "{log}");
     }
 }

@@ -77,7 +77,7 @@ impl SpfStandby {
         }
     }
 
-    /// Repeats the check for as long as the node is new.
+    /// Repeats the check for as long as the node is new. Never returns.
     pub async fn run(&self, server: &RunningServer) {
         let mut last_verdict = Instant::now();
         while self.is_new.load(Ordering::Relaxed) {
@@ -92,10 +92,10 @@ impl SpfStandby {
                 self.is_new.store(false, Ordering::Relaxed);
                 // If this fails, the check merely runs again after the next start.
                 let _ = tokio::fs::remove_file(&self.marker).await;
-                return;
             }
             sleep(CHECK_INTERVAL).await;
         }
+        std::future::pending::<()>().await;
     }
 
     /// Answers a [`SenderRequest`].
