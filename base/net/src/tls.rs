@@ -250,6 +250,16 @@ impl TlsAcceptor {
             && validity.is_none_or(|(from, to)| unix_time() + margin(to.saturating_sub(from)) < to)
     }
 
+    /// Remaining validity of the certificate served for this name, if it is a configured one and
+    /// not self-generated.
+    pub fn chosen_time_left(&self, name: &str) -> Option<Duration> {
+        let current = self.0.current.read();
+        let (chosen, served) = (&current.chosen, &current.snapshot.certificates);
+        let (_, expires) = chosen.validity_for(name)?;
+        (chosen.covers(name) && chosen.chain(Some(name)) == served.chain(Some(name)))
+            .then(|| expires.saturating_sub(unix_time()))
+    }
+
     /// True if an active certificate that is not self-generated covers this name.
     pub fn covers(&self, name: &str) -> bool {
         self.snapshot().certificates.covers(name)

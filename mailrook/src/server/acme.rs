@@ -260,6 +260,10 @@ impl CertificateHost for OwnCertificates {
         leaf.filter(|_| has_files || self.tls.covers(name.as_str()))
     }
 
+    fn file_time_left(&self, name: &Domain) -> Option<Duration> {
+        self.tls.chosen_time_left(name.as_str())
+    }
+
     fn install(&self, certificates: Certificates) {
         if let Err(error) = self.tls.replace_ordered(certificates) {
             error!(%error, "cannot use the new ACME certificates; keeping the old ones");

@@ -129,6 +129,10 @@ pub trait CertificateHost: Send + Sync + 'static {
     /// Returns the DER certificate served for this name, unless it is a temporary one.
     fn served_certificate(&self, name: &Domain) -> Option<Vec<u8>>;
 
+    /// Remaining validity of the certificate served for this name, if it is from a file and not
+    /// self-generated.
+    fn file_time_left(&self, name: &Domain) -> Option<Duration>;
+
     /// Installs these certificates for all subsequent handshakes.
     fn install(&self, certificates: Certificates);
 }
@@ -185,6 +189,8 @@ struct KnownRecords {
     state_error: Option<(Instant, StateError)>,
     /// Reason for which a new key is not in use yet, by certificate ID.
     waiting_keys: BTreeMap<String, String>,
+    /// Reason for which an issued certificate must not replace a file, by certificate ID.
+    withheld: BTreeMap<String, String>,
     /// Failure to remove DNS-01 records after a successful order, by certificate ID.
     cleanup_errors: BTreeMap<String, String>,
     /// Problem of the TSIG key file or the hook.
@@ -322,6 +328,7 @@ impl CertificateManager {
             }
         }
         let wanted = self.host.wanted().await;
+        let withheld = self.withheld_certificates(&wanted).await?;
         let needed = wanted.iter().filter(|wanted| !wanted.only_if_led_here);
         let needed: Vec<&str> = needed.map(|wanted| wanted.id.as_str()).collect();
         let now = Timestamp::now();
@@ -330,7 +337,9 @@ impl CertificateManager {
         });
         let mut all = Certificates::default();
         for id in (needed.iter().copied()).chain(others.map(|(id, _)| id.as_str())) {
-            if let Some((_, certificate)) = issued.get(id) {
+            if let Some((_, certificate)) = issued.get(id)
+                && !withheld.contains_key(id)
+            {
                 all.append(certificate.clone());
             }
         }
@@ -338,6 +347,7 @@ impl CertificateManager {
         (known.records, known.issued) = (records, issued);
         known.read = has_all.then(Instant::now);
         known.revision = revision;
+        known.withheld = withheld;
         // Install under the lock, so that concurrent calls leave a matching revision and
         // certificate set.
         self.host.install(all);
@@ -485,6 +495,10 @@ impl CertificateManager {
         let reuse_key = self.settings.acme.reuse_key && !needs_new_key;
         let required_key = match self.choose_key(id, names, reuse_key).await? {
             OrderKey::Any => None,
+            // The CA is not involved, so the backoff does not grow.
+            OrderKey::Unknown(reason) => {
+                return self.keep_failure(id, 1, OrderError::new(reason)).await;
+            }
             OrderKey::Next(key) => Some(key),
             OrderKey::Current(key) => {
                 if needs_new_key {

@@ -116,7 +116,7 @@ impl From<StateError> for OrderError {
 }
 
 impl OrderError {
-    fn new(reason: impl Into<String>) -> OrderError {
+    pub(crate) fn new(reason: impl Into<String>) -> OrderError {
         OrderError {
             reason: reason.into(),
             pause: None,

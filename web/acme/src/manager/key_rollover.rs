@@ -18,6 +18,9 @@ use crate::{
 
 const NEXT_KEY_LIFETIME: Duration = Duration::from_secs(400 * 86_400);
 
+/// Remaining validity of a file below which a failing TLSA lookup no longer delays its replacement.
+const FILE_TIME_LEFT_MIN: Duration = Duration::from_secs(86_400);
+
 /// Private key for an order, as PEM.
 pub(super) enum OrderKey {
     /// No TLSA record restricts the choice.
@@ -26,6 +29,8 @@ pub(super) enum OrderKey {
     Next(String),
     /// The current key, if there is one, because the new key has to wait.
     Current(Option<String>),
+    /// No key yet, because of this failed lookup.
+    Unknown(String),
 }
 
 /// Comparison of the TLSA records of a certificate's names with a new key.
@@ -33,6 +38,8 @@ pub(super) enum OrderKey {
 struct TlsaCheck {
     /// True if a record matches the certificate in use.
     pins_current: bool,
+    /// True if a lookup failed.
+    is_incomplete: bool,
     /// Reason for which senders may refuse the new key.
     obstacle: Option<String>,
     ttl: Duration,
@@ -61,6 +68,11 @@ impl CertificateManager {
         }
         let key = KeyPair::generate().map_err(state_error)?.serialize_pem();
         let check = self.check_tlsa(names, &key).await?;
+        let can_wait =
+            (names.iter()).all(|name| self.host.file_time_left(name) > Some(FILE_TIME_LEFT_MIN));
+        if current.is_none() && check.is_incomplete && can_wait {
+            return Ok(OrderKey::Unknown(check.obstacle.unwrap_or_default()));
+        }
         // A first certificate waits only if it would replace a file that DANE relies on.
         if check.obstacle.is_none() || current.is_none() && !check.pins_current {
             return Ok(OrderKey::Any);
@@ -75,6 +87,33 @@ impl CertificateManager {
         let reason = check.obstacle.unwrap_or_default();
         (self.known.lock().waiting_keys).insert(id.to_owned(), reason);
         Ok(OrderKey::Current(current))
+    }
+
+    /// Returns the issued certificates that lack a TLSA record while the file in use has one, each
+    /// with the reason. Their keys may be older than the file, and so have had no rollover.
+    pub(super) async fn withheld_certificates(
+        &self,
+        wanted: &[WantedCertificate],
+    ) -> Result<BTreeMap<String, String>, StateError> {
+        let mut withheld = BTreeMap::new();
+        for wanted in wanted {
+            let id = wanted.id.as_str();
+            let has_file = (wanted.names.iter()).any(|it| self.host.file_time_left(it).is_some());
+            if wanted.only_if_led_here || !has_file {
+                continue;
+            }
+            let Some(key) = self.current_key(id).await? else {
+                continue;
+            };
+            let check = self.check_tlsa(&wanted.names, &key).await?;
+            let was_withheld = self.known.lock().withheld.contains_key(id);
+            if let Some(reason) = check.obstacle
+                && (check.pins_current || check.is_incomplete && was_withheld)
+            {
+                withheld.insert(id.to_owned(), reason);
+            }
+        }
+        Ok(withheld)
     }
 
     /// Requests a renewal for each new key that is ready, and notes why the others wait.
@@ -160,6 +199,7 @@ impl CertificateManager {
             let (records, ttl) = match self.host.tlsa_records(name).await {
                 Ok(found) => found,
                 Err(error) => {
+                    check.is_incomplete = true;
                     check.obstacle = Some(format!(
                         "its new key waits, because the TLSA records of {name} are unknown: {error}"
                     ));
@@ -242,6 +282,7 @@ mod tests {
         ] {
             let check = TlsaCheck {
                 pins_current,
+                is_incomplete: false,
                 obstacle: (!is_published).then(String::new),
                 ttl: Duration::from_secs(5),
             };

@@ -123,9 +123,10 @@ fn dns_problems(known: &KnownRecords) -> Vec<CertificateProblem> {
         let advice = "Delete the record yourself, and run `mailrook reload` on this node.";
         add(id, error, advice);
     }
-    for (id, reason) in &known.waiting_keys {
+    for (id, reason) in known.waiting_keys.iter().chain(&known.withheld) {
         let advice = "Keep the TLSA records of both the old and the new key published until this \
-                      warning ends. The key then changes automatically.";
+                      warning ends, and any certificate file for the name has expired. The key \
+                      then changes automatically.";
         add(id, reason, advice);
     }
     problems

@@ -105,6 +105,21 @@ impl Site {
         assert!(output.status.success(), "{output:?}");
     }
 
+    /// Gives the node a file that expires in this year, and publishes its TLSA record.
+    async fn pin_file(&self, node: &Node, year: i32) {
+        let key = KeyPair::generate().unwrap();
+        let mut parameters = rcgen::CertificateParams::new([HOST.to_owned()]).unwrap();
+        parameters.not_after = rcgen::date_time_ymd(year, 1, 1);
+        let file = CertificatePem {
+            chain: parameters.self_signed(&key).unwrap().pem().into_bytes(),
+            key: key.serialize_pem().into_bytes(),
+        };
+        (node.tls.replace(Certificates::from_pem(&[file]).unwrap())).unwrap();
+        let digest = hex::encode(Sha256::digest(key.subject_public_key_info()));
+        self.add("_25._tcp.mail", "TLSA", &format!("3 1 1 {digest}"))
+            .await;
+    }
+
     /// Publishes the TLSA record that the node's only problem asks for.
     async fn add_requested_tlsa(&self, node: &Node) {
         let problems = node.manager.problems();
@@ -195,17 +210,7 @@ async fn new_key_is_used_only_once_its_tlsa_record_is_published() {
     let site = Site::start().await;
     let node = site.node(HOST, None);
     // DANE relies on the key of an expired file.
-    let key = KeyPair::generate().unwrap();
-    let mut parameters = rcgen::CertificateParams::new([HOST.to_owned()]).unwrap();
-    parameters.not_after = rcgen::date_time_ymd(2001, 1, 1);
-    let file = CertificatePem {
-        chain: parameters.self_signed(&key).unwrap().pem().into_bytes(),
-        key: key.serialize_pem().into_bytes(),
-    };
-    (node.tls.replace(Certificates::from_pem(&[file]).unwrap())).unwrap();
-    let digest = hex::encode(Sha256::digest(key.subject_public_key_info()));
-    site.add("_25._tcp.mail", "TLSA", &format!("3 1 1 {digest}"))
-        .await;
+    site.pin_file(&node, 2001).await;
     let expired = node.tls.chain(Some(HOST));
     pass(&node).await;
     assert_eq!(site.entries.orders(HOST), 0);
@@ -232,4 +237,30 @@ async fn new_key_is_used_only_once_its_tlsa_record_is_published() {
     let (records, _) = site.lookup.tlsa_records(&name).await.unwrap();
     let served = node.tls.chain(Some(HOST));
     assert!(records.iter().any(|record| record.matches(&served[0])));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs --system"]
+async fn pinned_file_outlasts_a_failed_lookup_and_a_stored_key() {
+    let site = Site::start().await;
+    let without_dns = Node::new(&site.ca, &site.entries, ChallengeKind::Dns);
+    site.pin_file(&without_dns, 3000).await;
+    pass(&without_dns).await;
+    let reason = failure(&without_dns, HOST).unwrap().reason;
+    assert!(reason.contains("TLSA records"), "{reason}");
+
+    let without_file = site.node(HOST, None);
+    without_file.manager.retry_now().await.unwrap();
+    pass(&without_file).await;
+    assert!(without_file.tls.covers(HOST));
+
+    let node = site.node(HOST, None);
+    site.pin_file(&node, 2001).await;
+    let expired = node.tls.chain(Some(HOST));
+    pass(&node).await;
+    assert_eq!(node.tls.chain(Some(HOST)), expired);
+    site.add_requested_tlsa(&node).await;
+    node.manager.renew(None, false).await.unwrap();
+    pass(&node).await;
+    assert_ne!(node.tls.chain(Some(HOST)), expired);
 }

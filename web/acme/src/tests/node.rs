@@ -77,6 +77,10 @@ impl CertificateHost for Host {
             .map(|leaf| leaf.to_vec())
     }
 
+    fn file_time_left(&self, name: &Domain) -> Option<Duration> {
+        self.tls.chosen_time_left(name.as_str())
+    }
+
     fn install(&self, certificates: Certificates) {
         self.tls.replace_ordered(certificates).unwrap();
     }
