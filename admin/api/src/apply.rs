@@ -79,12 +79,15 @@ pub struct DeclaredAlias {
 }
 
 /// Changes that make the site match its declarations.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ApplyPlan {
     /// Steps in their order; empty if there are problems.
     pub steps: Vec<ApplyStep>,
     pub problems: Vec<ApplyProblem>,
+    /// Declared domains that are new, or that an earlier run left unfinished. Mark them with
+    /// `apply-mark` before the first step, and remove the marks once all steps have succeeded.
+    pub unfinished_domains: Vec<Domain>,
 }
 
 /// One change of a plan.

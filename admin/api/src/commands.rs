@@ -408,6 +408,26 @@ operations! {
             subject: None;
         }
 
+        /// Marks domains as unfinished for five days, or removes their marks. Unknown recipients in
+        /// an unfinished domain are deferred instead of rejected.
+        ApplyMark {
+            #[serde(default)]
+            domains: Vec<Domain>,
+            #[serde(default)]
+            unfinished: bool,
+        } => {
+            operation: write "apply-mark" in Accounts;
+            call: apply_mark -> ();
+            reply: Done { .. } => ();
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: {
+                let state = if *unfinished { "unfinished" } else { "finished" };
+                Some(format!("{} ({state})", some(domains)))
+            };
+        }
+
         /// Lists accounts.
         AccountList {
             #[serde(default)]

@@ -316,6 +316,10 @@ impl RequestHandler {
             AdminRequest::ApplyPlan { declarations } => {
                 Box::pin(self.plan_apply(declarations)).await
             }
+            AdminRequest::ApplyMark {
+                domains,
+                unfinished,
+            } => Box::pin(self.mark_domains(&domains, unfinished)).await,
             AdminRequest::Rule(request) => Box::pin(self.handle_rule(request)).await,
             AdminRequest::MailboxList { address } => self.mailboxes(address).await,
             AdminRequest::MailboxWhere { address } => self.locate_account(address).await,

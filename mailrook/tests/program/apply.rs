@@ -4,7 +4,7 @@ use std::fs;
 
 use crate::{
     by_hand::Machines,
-    harness::{failing_dns, wait},
+    harness::{Session, failing_dns, wait},
 };
 
 const SITE: &str = "\
@@ -44,6 +44,14 @@ fn start_script_can_run_early_concurrently_and_again() {
             .map(|word| if word == "FILE" { file } else { word });
         node.json(&Vec::from_iter(words.chain(["--json"]))).unwrap()
     };
+    // Unknown recipients were deferred during the runs, and no longer are.
+    assert!(node.log().contains("apply-mark"));
+    node.until_ready();
+    let (mut smtp, _) = Session::open(node.port("smtp"));
+    smtp.ask("EHLO client.test");
+    smtp.ask("MAIL FROM:<>");
+    let reply = smtp.ask("RCPT TO:<zoe@a.test>");
+    assert!(reply.starts_with("550 "), "{reply}");
     assert_eq!(json("apply FILE")["changed"], false);
     assert_eq!(json("account show ann@a.test")["account"]["passwords"], 1);
 

@@ -16,7 +16,7 @@ use std::{
 };
 
 use clap::Args;
-use mailrook_admin_api::{AdminReply, AdminRequest, ApplyStep, QuotaRequest, RuleReply};
+use mailrook_admin_api::{AdminReply, AdminRequest, ApplyPlan, ApplyStep, QuotaRequest, RuleReply};
 use mailrook_config::TimeSpan;
 use mailrook_sasl::password_weakness;
 use serde::Serialize;
@@ -90,25 +90,37 @@ impl Run<'_> {
     fn converge(&mut self) -> Result<(), CliError> {
         let mut previous_len = usize::MAX;
         loop {
-            let steps = self.plan()?;
-            match self.take_steps(&steps) {
-                Err(_) if steps.len() < previous_len => previous_len = steps.len(),
-                outcome => return outcome,
+            let plan = self.plan()?;
+            self.mark_domains(&plan, true)?;
+            match self.take_steps(&plan.steps) {
+                Ok(()) => return self.mark_domains(&plan, false),
+                Err(_) if plan.steps.len() < previous_len => previous_len = plan.steps.len(),
+                Err(error) => return Err(error),
             }
         }
     }
 
-    fn plan(&self) -> Result<Vec<ApplyStep>, CliError> {
+    /// Starts or ends the deferral of unknown recipients in the plan's new domains.
+    fn mark_domains(&self, plan: &ApplyPlan, unfinished: bool) -> Result<(), CliError> {
+        if self.dry_run || plan.unfinished_domains.is_empty() {
+            return Ok(());
+        }
+        let call = AdminRequest::apply_mark(plan.unfinished_domains.clone(), unfinished);
+        self.context.send(call)
+    }
+
+    fn plan(&self) -> Result<ApplyPlan, CliError> {
         let declarations = self.file.entries.iter().map(|of| of.declaration.clone());
         let plan = self
             .context
             .send(AdminRequest::apply_plan(declarations.collect()))?;
         let mut problems = Vec::new();
-        for problem in plan.problems {
+        for problem in &plan.problems {
             let entry = self.file.entry(problem.declaration)?;
-            problems.push((entry.line_of(problem.key.as_deref()), problem.message));
+            let line = entry.line_of(problem.key.as_deref());
+            problems.push((line, problem.message.clone()));
         }
-        self.file.refuse(problems).map(|()| plan.steps)
+        self.file.refuse(problems).map(|()| plan)
     }
 
     /// Takes all steps but those that follow a refused one of the same declaration.

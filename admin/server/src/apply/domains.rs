@@ -100,6 +100,9 @@ impl Planner {
         if present.as_ref().map(Address::to_lowercase) == target.map(Address::to_lowercase) {
             return Ok(());
         }
+        if !self.plans_catch_alls {
+            return Err("the catch-all waits for the other changes".into());
+        }
         self.execute(MetaCommand::SetCatchAll {
             domain: name.clone(),
             target: target.cloned(),

@@ -14,6 +14,7 @@ use std::collections::HashSet;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_admin_api::{AdminReply, Declaration};
+use mailrook_smtp_server::{mark_domains, unfinished_domains};
 use mailrook_store_api::{
     DirectoryCalls,
     meta::{
@@ -25,7 +26,7 @@ use mailrook_store_api::{
 use mailrook_types::{Domain, RecipientDelimiters};
 
 use self::planner::Planner;
-use crate::request_handler::{AdminError, AdminResult, RequestHandler};
+use crate::request_handler::{AdminError, AdminResult, DONE, RequestHandler};
 
 /// Kinds of policy records that a plan changes, or that can forbid a change.
 const POLICY_KINDS: [PolicyKind; 5] = [
@@ -58,14 +59,25 @@ impl RequestHandler {
                 contents.policies.extend(records);
             }
         }
+        let marked = unfinished_domains(&*self.directory).await?;
+        let mut unfinished = domains.clone();
+        unfinished.retain(|name| {
+            marked.contains(name) || !contents.domains.iter().any(|of| of.domain == *name)
+        });
         let lookups = stream::iter(domains).map(|domain| self.if_without_keys(domain));
         let found: Vec<_> = lookups.buffered(LOOKUPS_AT_ONCE).try_collect().await?;
         let without_keys: HashSet<Domain> = found.into_iter().flatten().collect();
         let plan =
             move || Planner::new(contents, without_keys).map(|planner| planner.plan(&declarations));
         let planned = tokio::task::spawn_blocking(plan).await;
-        let apply_plan = planned.map_err(|error| AdminError::Internal(error.to_string()))??;
+        let mut apply_plan = planned.map_err(|error| AdminError::Internal(error.to_string()))??;
+        apply_plan.unfinished_domains = unfinished;
         Ok(AdminReply::ApplyPlan { apply_plan })
+    }
+
+    pub(super) async fn mark_domains(&self, domains: &[Domain], unfinished: bool) -> AdminResult {
+        mark_domains(&*self.directory, domains, unfinished).await?;
+        Ok(DONE)
     }
 
     /// Reads records before those that they refer to, so that concurrent additions leave no

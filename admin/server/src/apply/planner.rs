@@ -26,6 +26,9 @@ pub(super) struct Planner {
     pub(super) without_keys: HashSet<Domain>,
     /// Key that is being planned, at which a refusal is reported.
     pub(super) key: Option<&'static str>,
+    /// True once nothing else makes progress. Changed earlier, a catch-all would take the mail of
+    /// addresses that are yet to be added, or its removal would have that mail rejected.
+    pub(super) plans_catch_alls: bool,
     /// Index of the declaration that is being planned.
     current: usize,
     /// Index of the declaration of each object.
@@ -54,6 +57,7 @@ impl Planner {
             feature_level,
             without_keys,
             key: None,
+            plans_catch_alls: false,
             current: 0,
             claims: HashMap::new(),
             steps: Vec::new(),
@@ -87,15 +91,17 @@ impl Planner {
             if problems.is_empty() {
                 return ApplyPlan {
                     steps: self.steps,
-                    problems,
+                    ..ApplyPlan::default()
                 };
             }
-            if self.steps.len() == planned {
+            let is_stalled = self.steps.len() == planned;
+            if is_stalled && self.plans_catch_alls {
                 return ApplyPlan {
-                    steps: Vec::new(),
                     problems,
+                    ..ApplyPlan::default()
                 };
             }
+            self.plans_catch_alls |= is_stalled;
             pending = problems.iter().map(|problem| problem.declaration).collect();
         }
     }

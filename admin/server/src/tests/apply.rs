@@ -95,6 +95,34 @@ async fn plans_converge_in_any_order_and_after_an_interruption() {
 }
 
 #[tokio::test]
+async fn new_domain_stays_unfinished_after_an_interruption() {
+    let server = site().await;
+    let declared =
+        ["a.test", "b.test"].map(|name| json!({"domain": {"name": name, "without_keys": true}}));
+    let first = plan(&server, &declared).await;
+    assert_eq!(json!(first.unfinished_domains), json!(["b.test"]));
+    take(&server, &first.steps).await;
+    for unfinished in [true, false] {
+        let call = AdminRequest::apply_mark(first.unfinished_domains.clone(), unfinished);
+        server.client.send(call).await.unwrap();
+        let next = plan(&server, &declared).await;
+        assert_eq!(next.unfinished_domains.len(), usize::from(unfinished));
+    }
+}
+
+#[tokio::test]
+async fn catch_all_is_set_after_all_addresses_exist() {
+    let declared = [
+        json!({"domain": {"name": "a.test", "without_keys": true, "catch_all": "ann@a.test"}}),
+        alias("x", json!(["y@a.test"])),
+        alias("y", json!(["bob@a.test"])),
+        account("bob", 10),
+    ];
+    let steps = plan(&site().await, &declared).await.steps;
+    assert_eq!((steps.len(), steps[3].declaration), (4, 0));
+}
+
+#[tokio::test]
 async fn conflict_with_the_site_yields_no_steps() {
     let server = site().await;
     let key = Link::key(PolicySubject::Alias(Address::parse("team@a.test").unwrap()));

@@ -17,8 +17,10 @@ pub(crate) mod rewrite;
 mod sender;
 mod sender_authentication;
 pub(crate) mod srs_probe;
+mod unfinished_domains;
 
 pub use recipient::local_domain;
+pub use unfinished_domains::{mark_domains, unfinished_domains};
 
 pub(crate) use from_alignment::check as check_name;
 pub(crate) use hello::check as check_hello;

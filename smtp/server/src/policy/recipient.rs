@@ -11,7 +11,7 @@ use mailrook_types::{AccountId, Address, Domain, LocalPart, Timestamp};
 
 use super::{
     local_user::{self, AddressOrigin},
-    machine_name, relay, rewrite, store_unreachable,
+    machine_name, relay, rewrite, store_unreachable, unfinished_domains,
 };
 use crate::{SmtpServerSettings, outgoing::OutgoingQueue};
 
@@ -257,11 +257,13 @@ impl RecipientLookup<'_> {
             RecipientResolution::NotLocal => {
                 if !self.authenticated {
                     relay::check_domains(self.directory).await?;
+                    unfinished_domains::check(self.directory, &address.domain).await?;
                 }
                 relay::check_relay(self.outgoing, self.authenticated, &address.domain).await?;
                 (Vec::new(), RemoteDelivery::Relayed, Vec::new())
             }
             RecipientResolution::NoSuchUser => {
+                unfinished_domains::check(self.directory, &address.domain).await?;
                 return Err(SmtpReply::new(
                     ReplyCode::MailboxUnavailable550,
                     EnhancedCode::NO_SUCH_MAILBOX,
