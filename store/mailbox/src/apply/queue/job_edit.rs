@@ -51,6 +51,8 @@ fn edit_job(
     if let JobEdit::Redirect(redirection) = edit {
         message.envelope.reverse_path = redirection.reverse_path.clone();
         message.envelope.origin = redirection.origin;
+        // No report so far lists the new recipients.
+        message.envelope.custody.is_journal_due = true;
     } else if let ([new], true) = (new_jobs.as_slice(), rest.is_done()) {
         queue.change_job(id, &old, new)?;
         return Ok(JobEditOutcome::Changed(id));
