@@ -116,6 +116,7 @@ fn message(number: usize, sender: Sender, to: &str) -> Message {
         sender,
         recipients: vec![to.to_owned()],
         topic: 0,
+        verdict: None,
         declines_bounces: false,
     }
 }

@@ -15,6 +15,8 @@ pub struct Mail {
     pub listed: Vec<String>,
     /// True for a journal report; `kind` then describes its attachment.
     pub is_report: bool,
+    /// Domains of its DKIM signatures.
+    pub signers: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +33,9 @@ pub enum Kind {
     /// Anything else that quotes the message, such as the notice of a script error.
     Other,
 }
+
+/// Message number of the postmaster's digests, which no generated message has.
+const DIGEST: usize = 0;
 
 /// Name of the script of every account that has one.
 pub const SCRIPT_NAME: &str = "own-rules";
@@ -60,9 +65,10 @@ pub fn quoted_message(text: &str) -> Option<usize> {
 }
 
 impl Mail {
-    /// Recognises mail by its text; `None` if it quotes no generated message.
+    /// Recognises mail by its text; `None` if it quotes neither a generated message nor a digest.
     pub fn recognise(text: &str) -> Option<Mail> {
-        let message = quoted_message(text)?;
+        let is_digest = || text.contains("Held mail: ") || text.contains("<digest.");
+        let message = quoted_message(text).or_else(|| is_digest().then_some(DIGEST))?;
         let (header, body) = text.split_once("\r\n\r\n")?;
         if header.contains("\nX-MS-Journal-Report:") {
             let (envelope, part) = body.split_once("Content-Type: message/")?;
@@ -100,6 +106,7 @@ impl Mail {
             kind,
             listed,
             is_report: false,
+            signers: signers(header),
         })
     }
 
@@ -122,6 +129,20 @@ impl fmt::Display for Mail {
             false => write!(f, " listing {:?}", self.listed),
         }
     }
+}
+
+fn signers(header: &str) -> Vec<String> {
+    let header = format!("\n{header}");
+    let domain = |field: &str| {
+        let mut tags = field.split(';');
+        tags.find_map(|tag| tag.trim().strip_prefix("d="))
+            .map(str::to_owned)
+    };
+    header
+        .split("\nDKIM-Signature:")
+        .skip(1)
+        .filter_map(domain)
+        .collect()
 }
 
 fn number_after(marker: &str, text: &str) -> Option<usize> {

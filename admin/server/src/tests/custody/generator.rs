@@ -1,6 +1,8 @@
 //! Seeded choice of operations. The pools of names are small, so that features meet and addresses
 //! are reused. The server may refuse an operation; it is then left out of the history.
 
+use std::ops::Range;
+
 use rand::{
     Rng, SeedableRng,
     rngs::StdRng,
@@ -8,9 +10,12 @@ use rand::{
 };
 
 use super::{
+    clients::{Client, ClientMail, OTHER_SENDER, OWN_SENDER},
+    content::Kind,
     history::{
-        AccountNumber, Authentication, DAY, HostBehaviour, JobChange, Journal, Message, Operation,
-        Party, QueuedCopy, Rule, RuleAction, Scope, Script, ScriptAction, Sender, Topic,
+        AUDITOR, AccountNumber, Authentication, DAY, HostBehaviour, JobChange, Journal, LONG_WAIT,
+        Message, MilterVerdict, Operation, Party, QueuedCopy, REVIEWER, Rule, RuleAction, Scope,
+        Script, ScriptAction, Selection, Sender, Stage, Topic,
     },
     site::Site,
 };
@@ -35,7 +40,10 @@ const TOPICS: Topic = 3;
 /// first message, and all.
 const ACCOUNTS: usize = 5;
 const SETUP: usize = ACCOUNTS + 13;
-pub const OPERATIONS: usize = SETUP + 30;
+const OPERATIONS: usize = SETUP + 30;
+
+/// Operations that follow an opening, which has created accounts and sent mail.
+const AFTER_OPENING: Range<usize> = ACCOUNTS - 2..SETUP + 18;
 
 /// Latest store access at which a crash is planned. Few operations make more.
 const CRASH_AT_MAX: u32 = 14;
@@ -47,20 +55,51 @@ pub struct Generator {
     /// Counter for unique message numbers and domain names.
     serial: usize,
     has_runner: bool,
+    /// True to add clients, milter verdicts, shared scripts and commands for single recipients.
+    has_clients: bool,
 }
 
 impl Generator {
-    pub fn new(seed: u64) -> Generator {
+    pub fn new(seed: u64, has_clients: bool) -> Generator {
         Generator {
             random: StdRng::seed_from_u64(seed),
             used_addresses: Vec::new(),
             serial: 0,
             has_runner: true,
+            has_clients,
         }
     }
 
     pub fn chance(&mut self, percent: u32) -> bool {
         self.random.random_ratio(percent, 100)
+    }
+
+    /// Returns the numbers of the random operations.
+    pub fn indices(&self) -> Range<usize> {
+        if self.has_clients {
+            AFTER_OPENING
+        } else {
+            0..OPERATIONS
+        }
+    }
+
+    /// Numbers a message of the opening, or points a queue command at the last message.
+    pub fn complete(&mut self, operation: &mut Operation, queue: &[QueuedCopy]) {
+        match operation {
+            Operation::Send(message) => {
+                self.serial += 1;
+                message.number = self.serial;
+            }
+            Operation::ChangeJob(selection, _) => {
+                let copy = queue
+                    .iter()
+                    .find(|copy| copy.mail.is(self.serial, Kind::Original));
+                selection
+                    .job
+                    .clone_from(&copy.expect("the last message is held").job);
+            }
+            _ => {}
+        }
     }
 
     /// Chooses operation number `index`.
@@ -78,6 +117,9 @@ impl Generator {
                 is_at_backend: false,
             }),
             1..ACCOUNTS => Some(self.add_account(site)),
+            ACCOUNTS..SETUP if self.has_clients && self.chance(10) => {
+                Some(self.shared_script(site))
+            }
             ACCOUNTS..SETUP => self.setting(site),
             _ => self.event(site, queue),
         };
@@ -103,14 +145,14 @@ impl Generator {
         match self.random.random_range(0..100) {
             0..42 => self.message(site).map(Operation::Send),
             42..58 => self
-                .job_change(queue)
+                .job_change(site, queue)
                 .or_else(|| self.message(site).map(Operation::Send)),
             58..66 => Some(Operation::Wait(self.pick(&[
                 600,
                 6 * DAY,
                 6 * DAY,
                 29 * DAY,
-                31 * DAY,
+                LONG_WAIT,
             ]))),
             66..88 => self.lifecycle(site, queue),
             _ => self.setting(site),
@@ -119,12 +161,13 @@ impl Generator {
 
     fn message(&mut self, site: &Site) -> Option<Message> {
         let sender = match self.random.random_range(0..10) {
+            _ if self.has_clients && self.chance(60) => Sender::Client(self.client_mail()),
             0 => Sender::Null,
             1 => Sender::Remote(Authentication::SpfPass),
             2..6 => Sender::Remote(self.pick(&Authentication::ALL)),
             _ => self.user(site)?,
         };
-        let remote_percent = if matches!(sender, Sender::User { .. }) {
+        let remote_percent = if matches!(sender, Sender::User { .. } | Sender::Client(_)) {
             30
         } else {
             0
@@ -139,12 +182,48 @@ impl Generator {
             recipients,
             topic: self.topic(),
             declines_bounces: self.chance(8),
+            verdict: self.has_clients.then(|| self.verdict()),
         })
+    }
+
+    fn verdict(&mut self) -> MilterVerdict {
+        match self.random.random_range(0..10) {
+            0..6 => MilterVerdict::Accept,
+            6..8 => MilterVerdict::Quarantine,
+            _ => self.pick(&MilterVerdict::ALL),
+        }
+    }
+
+    fn client_mail(&mut self) -> ClientMail {
+        let [with_spf, without] =
+            [Authentication::SpfPass, Authentication::NoRecords].map(Authentication::envelope);
+        let addresses = [
+            OWN_SENDER,
+            OWN_SENDER,
+            OWN_SENDER,
+            OTHER_SENDER,
+            with_spf,
+            without,
+        ];
+        ClientMail {
+            client: self.pick(&Client::ALL),
+            envelope: self.pick(&addresses),
+            author: self.pick(&addresses),
+            names_authorised_host: self.chance(50),
+            is_tagged_as_spam: self.chance(30),
+        }
     }
 
     fn user(&mut self, site: &Site) -> Option<Sender> {
         let account = self.hosted_account(site)?;
         let own = site.accounts[&account].address.clone();
+        if self.has_clients && self.chance(25) {
+            return Some(Sender::User {
+                account,
+                envelope: own,
+                author: OTHER_SENDER.to_owned(),
+            });
+        }
         let others = site.accounts.values().map(|account| &account.address);
         let personal = site
             .aliases
@@ -162,19 +241,54 @@ impl Generator {
         })
     }
 
-    fn job_change(&mut self, queue: &[QueuedCopy]) -> Option<Operation> {
+    fn job_change(&mut self, site: &Site, queue: &[QueuedCopy]) -> Option<Operation> {
         use JobChange::{Bounce, Delete, Hold, Release, Retry};
         let copy = queue
             .iter()
             .filter(|copy| !copy.mail.is_report)
             .choose(&mut self.random)?;
-        let change = match copy.hold {
+        let mut change = match copy.hold {
             Some(_) => self.pick(&[
                 Release, Release, Release, Release, Release, Hold, Delete, Bounce,
             ]),
             None => self.pick(&[Hold, Hold, Hold, Retry, Retry, Delete, Bounce]),
         };
-        Some(Operation::ChangeJob(copy.job.clone(), change))
+        // The address of a removed account may be another's by now.
+        let is_nameable = queue.iter().all(|other| match &other.party {
+            Party::Account(account) if other.job == copy.job => site.accounts.contains_key(account),
+            _ => true,
+        });
+        let is_single = self.has_clients && is_nameable && self.chance(70);
+        if is_single && copy.mail.kind == Kind::Original && self.chance(25) {
+            change = self.redirect(site, &copy.party).unwrap_or(change);
+        }
+        let selection = Selection {
+            job: copy.job.clone(),
+            recipient: is_single.then(|| copy.party.clone()),
+        };
+        Some(Operation::ChangeJob(selection, change))
+    }
+
+    /// Chooses a target that passes no mail on, unless the copy is already for one.
+    fn redirect(&mut self, site: &Site, from: &Party) -> Option<JobChange> {
+        let targets = [
+            Party::Remote(REVIEWER.to_owned()),
+            Party::Account(ARCHIVE_ACCOUNT),
+        ];
+        let usable = if site.shared_scripts.is_empty() { 2 } else { 1 };
+        (!targets.contains(from)).then(|| JobChange::Redirect(self.pick(&targets[..usable])))
+    }
+
+    fn shared_script(&mut self, site: &Site) -> Operation {
+        use ScriptAction::{Discard, File, Redirect, Reject};
+        let scopes = [Scope::Site, Scope::Domain(self.domain(site))];
+        let redirect = Redirect(AUDITOR.to_owned());
+        let (stage, action) = match self.chance(60) {
+            true => (Stage::Before, self.pick(&[Discard, Reject, File, redirect])),
+            false => (Stage::After, self.pick(&[File, redirect])),
+        };
+        let topic = self.topic();
+        Operation::SetSharedScript(self.pick(&scopes), stage, Script { topic, action })
     }
 
     fn lifecycle(&mut self, site: &Site, queue: &[QueuedCopy]) -> Option<Operation> {
@@ -283,7 +397,8 @@ impl Generator {
         let remote = REMOTE_ADDRESSES
             .into_iter()
             .chain(senders)
-            .chain([REMOTE_ARCHIVE]);
+            .chain([REMOTE_ARCHIVE])
+            .chain(self.has_clients.then_some(AUDITOR));
         let remote = remote.map(|address| Party::Remote(address.to_owned()));
         let at_backend = site
             .accounts

@@ -3,10 +3,19 @@
 
 use std::{collections::BTreeSet, fmt};
 
-use super::{content::Mail, site::Site};
+use super::{clients::ClientMail, content::Mail, site::Site};
 
 /// Seconds in a day.
 pub const DAY: u64 = 86_400;
+
+/// Wait in which all held mail that can expire does.
+pub const LONG_WAIT: u64 = 31 * DAY;
+
+/// Remote address to which only site and domain scripts redirect.
+pub const AUDITOR: &str = "audit@near.test";
+
+/// Remote address to which only administrators redirect.
+pub const REVIEWER: &str = "review@desk.test";
 
 /// Identity of an account, in order of creation. Unlike an address, it is never reused.
 pub type AccountNumber = usize;
@@ -60,6 +69,8 @@ pub enum Operation {
         keeps_copy: bool,
     },
     SetScript(AccountNumber, Script),
+    /// Sets a script of the site or of a domain.
+    SetSharedScript(Scope, Stage, Script),
     SetVacation(AccountNumber),
     /// Limits an account to one message, or lifts the limit.
     SetQuota(AccountNumber, bool),
@@ -69,8 +80,8 @@ pub enum Operation {
     RemoveRule(Topic),
     AddJournal(Journal),
     SetHost(Party, HostBehaviour),
-    ChangeJob(String, JobChange),
-    /// Lets this many seconds pass, and runs the expiry of undeliverable mail.
+    ChangeJob(Selection, JobChange),
+    /// Lets this many seconds pass, and runs the expiry of held mail.
     Wait(u64),
     /// Replaces the node. Without a runner, mail stays in the queue until the next restart.
     Restart {
@@ -86,13 +97,26 @@ pub struct Message {
     pub topic: Topic,
     /// True for `NOTIFY=NEVER`.
     pub declines_bounces: bool,
+    /// Verdict that the milter gives if it sees the message; `None` at a site without one.
+    pub verdict: Option<MilterVerdict>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MilterVerdict {
+    Accept,
+    Reject,
+    Defer,
+    Discard,
+    Quarantine,
 }
 
 #[derive(Clone, Debug)]
 pub enum Sender {
     Null,
     Remote(Authentication),
-    /// Logged-in user. `author` is the address in `From`, for which the user has a grant.
+    Client(ClientMail),
+    /// Logged-in user. `author` is the address in `From`, for which the user has a grant unless it
+    /// is `OTHER_SENDER`.
     User {
         account: AccountNumber,
         envelope: String,
@@ -127,6 +151,13 @@ pub enum ScriptAction {
     /// Files into the shared INBOX of another account, which the script names by this address.
     FileShared(AccountNumber, String),
     Redirect(String),
+}
+
+/// Position of a site or domain script, relative to the user's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    Before,
+    After,
 }
 
 /// Access rule. A topic has at most one, so that precedence plays no part.
@@ -167,13 +198,21 @@ pub enum HostBehaviour {
     Refuse,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Job that a queue command names, or one of its recipients.
+#[derive(Clone, Debug, Default)]
+pub struct Selection {
+    pub job: String,
+    pub recipient: Option<Party>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobChange {
     Hold,
     Release,
     Retry,
     Delete,
     Bounce,
+    Redirect(Party),
 }
 
 /// Recipient of a job in the queue.
@@ -224,10 +263,40 @@ pub struct TraceLine {
 
 #[derive(Default)]
 pub struct History {
+    /// Feature level of the cluster.
+    pub level: u32,
+    /// True if the site has a client table and a milter.
+    pub has_clients: bool,
     /// True if the limit on undeliverable mail is so low that it may be reached.
     pub has_small_hold_store: bool,
     pub steps: Vec<Step>,
     pub trace: BTreeSet<TraceLine>,
+}
+
+impl Selection {
+    pub fn contains(&self, copy: &QueuedCopy) -> bool {
+        self.job == copy.job && self.recipient.as_ref().is_none_or(|to| *to == copy.party)
+    }
+}
+
+impl MilterVerdict {
+    pub const ALL: [MilterVerdict; 5] = [
+        MilterVerdict::Accept,
+        MilterVerdict::Reject,
+        MilterVerdict::Defer,
+        MilterVerdict::Discard,
+        MilterVerdict::Quarantine,
+    ];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            MilterVerdict::Accept => "accepted by a hook",
+            MilterVerdict::Reject => "rejected by a hook",
+            MilterVerdict::Defer => "deferred by a hook",
+            MilterVerdict::Discard => "discarded by a hook",
+            MilterVerdict::Quarantine => "quarantined by a hook",
+        }
+    }
 }
 
 impl Authentication {
@@ -257,6 +326,7 @@ impl Sender {
         match self {
             Sender::Null => "",
             Sender::Remote(authentication) => authentication.envelope(),
+            Sender::Client(mail) => mail.envelope,
             Sender::User { envelope, .. } => envelope,
         }
     }
@@ -269,6 +339,7 @@ impl Sender {
                 Authentication::DkimForSender.envelope()
             }
             Sender::Remote(authentication) => authentication.envelope(),
+            Sender::Client(mail) => mail.author,
             Sender::User { author, .. } => author,
         }
     }
@@ -276,6 +347,11 @@ impl Sender {
 
 impl fmt::Display for History {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
+            "level {}, small hold store: {}",
+            self.level, self.has_small_hold_store
+        )?;
         let mut queue: &[QueuedCopy] = &[];
         for (number, step) in self.steps.iter().enumerate() {
             writeln!(

@@ -4,18 +4,22 @@
 //! is delivered, which the ledger cannot see, so it accepts the settings of any step during which
 //! the message was in the queue.
 
+mod quarantine;
+mod rights;
+
 use std::collections::BTreeSet;
 
 use super::{
     content::{Kind, Mail, SCRIPT_NAME},
     history::{
-        AccountNumber, Authentication, DAY, History, Hold, HostBehaviour, JobChange, Journal,
-        Message, Operation, Party, QueuedCopy, Rule, RuleAction, Scope, Sender, Step, Topic,
+        AUDITOR, AccountNumber, Authentication, DAY, History, Hold, HostBehaviour, JobChange,
+        Journal, Message, MilterVerdict, Operation, Party, QueuedCopy, Rule, RuleAction, Scope,
+        Sender, Step, Topic,
     },
     site::{Account, Handling, Site, domain_of},
 };
 
-/// Time after which undeliverable mail may expire.
+/// Time after which undeliverable and quarantined mail may expire.
 const RETENTION: u64 = 30 * DAY;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +32,13 @@ pub enum Fault {
     Misdelivery,
     /// A bounce went to a sender who must not get one.
     Backscatter,
+    /// Mail left the quarantine without a release, or passed despite the milter's verdict.
+    Leak,
+    OpenRelay,
+    /// A domain signed for a client that has no right to it.
+    WrongSignature,
+    /// An operation changed a queued copy that it did not select.
+    WrongRecipient,
     Duplicate,
     MissingReport,
     /// Mail that is not held outlived the queue lifetime.
@@ -49,6 +60,8 @@ pub fn audit(history: &History) -> Verdict {
             let case = Case::new(history, first, message);
             case.check_outcomes(&mut verdict);
             case.check_arrivals(&mut verdict);
+            case.check_rights(&mut verdict);
+            case.check_quarantine(&mut verdict);
             case.check_duplicates(&mut verdict);
             case.check_journals(&mut verdict);
             case.note_features(&mut verdict.coverage);
@@ -70,6 +83,11 @@ type Outcomes = Option<Vec<&'static str>>;
 
 fn outcome_if(holds: bool, outcome: &'static str) -> Outcomes {
     holds.then(|| vec![outcome])
+}
+
+/// True for the target of site and domain scripts. Their redirects belong to no account.
+fn is_auditor(party: &Party) -> bool {
+    matches!(party, Party::Remote(address) if address == AUDITOR)
 }
 
 /// Life of one message.
@@ -114,7 +132,8 @@ impl<'a> Case<'a> {
             }
             for party in parties {
                 let outcomes = |case: Case<'_>| {
-                    case.discarded_by_rule(address, &party)
+                    case.discarded_by_hook(&party)
+                        .or_else(|| case.discarded_by_rule(address, &party))
                         .or_else(|| case.follow(&party, &[], true))
                 };
                 let copy = format!("the copy for {party:?}, sent to {address}");
@@ -140,7 +159,11 @@ impl<'a> Case<'a> {
             Party::Account(account) if runs_scripts && !path.contains(account) => {
                 let mut handlings =
                     self.handlings(*account, Some(self.message.topic), self.steps.len());
-                handlings.find_map(|handling| self.handled(*account, &handling, path))
+                handlings.find_map(|handling| {
+                    let mut outcomes = self.handled(*account, &handling, path)?;
+                    outcomes.extend(handling.shared_script);
+                    Some(outcomes)
+                })
             }
             _ => self.arrived(party),
         };
@@ -158,8 +181,11 @@ impl<'a> Case<'a> {
     ) -> Outcomes {
         let owner = Party::Account(account);
         if handling.discards {
-            let is_named = self.is_traced_with("discarded", &owner, SCRIPT_NAME);
-            return outcome_if(is_named, "discarded by a script");
+            let name = handling.shared_script.map_or(SCRIPT_NAME, |_| "/before");
+            let is_named = self.is_traced_with("discarded", &owner, name);
+            // Without a notice to the sender, a rejected message stays in custody.
+            let may_drop = !handling.rejects || self.is_sender_verified();
+            return outcome_if(is_named && may_drop, "discarded by a script");
         }
         let mut outcomes = if handling.stores {
             self.arrived(&owner)?
@@ -210,6 +236,14 @@ impl<'a> Case<'a> {
         }
     }
 
+    fn discarded_by_hook(&self, party: &Party) -> Outcomes {
+        let is_discarded = self.milter_verdict() == Some(MilterVerdict::Discard);
+        outcome_if(
+            is_discarded && self.is_traced("discarded", party),
+            MilterVerdict::Discard.name(),
+        )
+    }
+
     fn discarded_by_rule(&self, address: &str, party: &Party) -> Outcomes {
         let rule = self
             .rule()
@@ -225,7 +259,8 @@ impl<'a> Case<'a> {
         if !self.may_fail(party, Kind::Original) {
             return None;
         }
-        let Some(owner) = path.last().map(|owner| Party::Account(*owner)) else {
+        let forwarder = path.last().filter(|_| !is_auditor(party));
+        let Some(owner) = forwarder.map(|owner| Party::Account(*owner)) else {
             return self.bounced(party, path);
         };
         let is_owner_unable = self.may_fail(&owner, Kind::Original);
@@ -236,7 +271,8 @@ impl<'a> Case<'a> {
         let returned = self
             .arrived(&owner)
             .or_else(|| self.suspended(&owner, Kind::Original));
-        if let Some(outcomes) = returned.filter(|_| is_proper) {
+        if let Some(mut outcomes) = returned.filter(|_| is_proper) {
+            outcomes.extend(self.may_reject(party).then_some("rejected forward"));
             return Some([outcomes, vec!["returned to the owner of the forward"]].concat());
         }
         let bounced = self
@@ -252,7 +288,9 @@ impl<'a> Case<'a> {
         // A bounce may hide a forwarding target behind the address that led to it.
         let lists_copy = |mail: &Mail| {
             let mut passed = path.iter().map(|account| Party::Account(*account));
-            self.lists(mail, party) || passed.any(|passed| self.lists(mail, &passed))
+            is_auditor(party)
+                || self.lists(mail, party)
+                || passed.any(|passed| self.lists(mail, &passed))
         };
         let mut arrivals = self.steps.iter().flat_map(|step| &step.arrivals);
         let is_bounced = arrivals.any(|(_, mail)| self.is(mail, Kind::Bounce) && lists_copy(mail));
@@ -263,7 +301,7 @@ impl<'a> Case<'a> {
         })
     }
 
-    /// Accounts for queued mail that is still held, or that was deleted or expired.
+    /// Accounts for queued mail that is still held, or that was deleted, redirected or expired.
     fn suspended(&self, party: &Party, kind: Kind) -> Outcomes {
         for (index, step) in self.steps.iter().enumerate() {
             for copy in step
@@ -271,17 +309,23 @@ impl<'a> Case<'a> {
                 .iter()
                 .filter(|copy| self.is_copy(copy, party, kind))
             {
+                let is_same = |kept: &QueuedCopy| kept.job == copy.job && kept.party == copy.party;
                 let outcomes = match self.steps.get(index + 1) {
                     None => self.held(copy, party),
-                    Some(next) if next.queue.iter().any(|kept| kept.job == copy.job) => None,
+                    Some(next) if next.queue.iter().any(is_same) => None,
                     Some(next) => match &next.operation {
-                        Operation::ChangeJob(job, JobChange::Delete | JobChange::Bounce)
-                            if *job == copy.job =>
+                        Operation::ChangeJob(selection, JobChange::Delete | JobChange::Bounce)
+                            if selection.contains(copy) =>
                         {
                             outcome_if(
                                 self.is_traced("deleted", party),
                                 "deleted by an administrator",
                             )
+                        }
+                        Operation::ChangeJob(selection, JobChange::Redirect(to))
+                            if selection.contains(copy) && self.is_traced("forwarded", party) =>
+                        {
+                            self.follow(to, &[], false)
                         }
                         Operation::Wait(_) => self.expired(copy, party, index + 1),
                         _ => None,
@@ -297,11 +341,11 @@ impl<'a> Case<'a> {
 
     fn held(&self, copy: &QueuedCopy, party: &Party) -> Outcomes {
         let (is_justified, outcome) = match copy.hold? {
-            Hold::Rule => {
-                let holds =
-                    |rule: &Rule| matches!(rule.action, RuleAction::Hold | RuleAction::Reject);
-                (self.rule().is_some_and(holds), "held by a rule")
-            }
+            Hold::Rule => (
+                self.quarantine_cause(party).is_some(),
+                "held in the quarantine",
+            ),
+            Hold::Undeliverable if self.may_reject(party) => (true, "held after a late rejection"),
             Hold::Undeliverable => {
                 let cannot_bounce = !self.may_get_bounce()
                     || self
@@ -318,6 +362,7 @@ impl<'a> Case<'a> {
         };
         // If the bounce failed, the trace notes the hold under the bounce's recipient.
         let is_traced = self.is_traced("held", party)
+            || (self.redirect_targets().contains(party) && self.is_traced("queued", party))
             || (copy.hold == Some(Hold::Undeliverable)
                 && self.is_bounce_traced(party)
                 && self
@@ -330,7 +375,9 @@ impl<'a> Case<'a> {
 
     /// Accounts for a held copy that left the queue during the wait of this step.
     fn expired(&self, copy: &QueuedCopy, party: &Party, index: usize) -> Outcomes {
-        if copy.hold != Some(Hold::Undeliverable) || !self.is_traced("hold expired", party) {
+        if !matches!(copy.hold, Some(Hold::Undeliverable | Hold::Rule))
+            || !self.is_traced("hold expired", party)
+        {
             return None;
         }
         let mut since = self.steps[index].clock;
@@ -340,16 +387,20 @@ impl<'a> Case<'a> {
             .take_while(|step| step.queue.contains(copy))
         {
             since = step.clock;
-            if matches!(&step.operation, Operation::ChangeJob(job, JobChange::Release) if *job == copy.job)
+            if matches!(&step.operation, Operation::ChangeJob(selection, JobChange::Release) if selection.contains(copy))
             {
                 break;
             }
         }
+        let is_old = self.steps[index].clock - since >= RETENTION;
+        if copy.hold == Some(Hold::Rule) {
+            return outcome_if(is_old, "expired in the quarantine");
+        }
         let is_unauthenticated = matches!(
             self.message.sender,
             Sender::Null | Sender::Remote(Authentication::NoRecords | Authentication::SpfFail)
-        );
-        outcome_if(self.steps[index].clock - since >= RETENTION, "expired").or_else(|| {
+        ) || (self.client_mail().is_some() && !self.is_sender_verified());
+        outcome_if(is_old, "expired").or_else(|| {
             outcome_if(
                 is_unauthenticated && self.history.has_small_hold_store,
                 "expired early",
@@ -397,7 +448,10 @@ impl<'a> Case<'a> {
         for party in self.recipients() {
             let is_remote = matches!(party, Party::Remote(_)) || self.is_at_backend(&party);
             let is_involved = (forwards.iter()).any(|(from, to)| *from == party || *to == party);
-            if is_involved || (is_remote && self.is_interrupted) {
+            if is_involved
+                || self.redirect_targets().contains(&party)
+                || (is_remote && self.is_interrupted)
+            {
                 continue;
             }
             let copies = self
@@ -437,6 +491,7 @@ impl<'a> Case<'a> {
                 account, author, ..
             } = &self.message.sender
                 && !self.steps[0].acknowledged.is_empty()
+                && (!self.is_quarantined() || !self.released_to(self.steps.len()).is_empty())
             {
                 if covers(&Party::Account(*account), 1) {
                     require(Kind::Original, None, "journal of a submission");
@@ -464,6 +519,7 @@ impl<'a> Case<'a> {
                     }
                     Kind::Original
                         if !recipients.contains(party)
+                            && !is_auditor(party)
                             && forwarders.all(|(from, _)| covers(from, steps)) =>
                     {
                         require(mail.kind, Some(party), "journal of a forward");
@@ -492,7 +548,8 @@ impl<'a> Case<'a> {
             } = sender
             {
                 note(
-                    !site.resolve(author).contains(&Party::Account(*account)),
+                    !site.is_remote(author)
+                        && !site.resolve(author).contains(&Party::Account(*account)),
                     "send-as",
                 );
             }
@@ -543,8 +600,8 @@ impl<'a> Case<'a> {
                     }
                     Operation::RenameDomain { .. } => note(true, "domain rename with queued mail"),
                     Operation::Restart { .. } => note(true, "restart with queued mail"),
-                    Operation::ChangeJob(job, JobChange::Release) => {
-                        note(*job == copy.job && copy.hold.is_some(), "release")
+                    Operation::ChangeJob(selection, JobChange::Release) => {
+                        note(selection.contains(copy) && copy.hold.is_some(), "release")
                     }
                     Operation::Wait(_) if copy.hold.is_none() => {
                         let is_returned = |(_, mail): &(Party, Mail)| self.is(mail, Kind::Bounce);
@@ -578,16 +635,20 @@ impl<'a> Case<'a> {
         self.site().rules.get(&self.message.topic)
     }
 
-    /// True if a rule may have sent copies to Junk. A rejection of only some recipients does so too.
+    /// True if copies may have gone to Junk, as they do if a rule rejects only some recipients.
     fn may_be_junk(&self) -> bool {
-        self.rule()
-            .is_some_and(|rule| matches!(rule.action, RuleAction::Junk | RuleAction::Reject))
+        self.is_spam()
+            || self
+                .rule()
+                .is_some_and(|rule| matches!(rule.action, RuleAction::Junk | RuleAction::Reject))
     }
 
     fn recipients(&self) -> BTreeSet<Party> {
         let addresses = self.message.recipients.iter();
         addresses
+            .filter(|address| self.may_relay() || !self.site().is_remote(address))
             .flat_map(|address| self.site().resolve(address))
+            .chain(self.redirect_targets())
             .collect()
     }
 
@@ -599,16 +660,13 @@ impl<'a> Case<'a> {
         }
     }
 
-    fn is_sender_verified(&self) -> bool {
-        matches!(
-            self.message.sender,
-            Sender::User { .. }
-                | Sender::Remote(Authentication::SpfPass | Authentication::DkimForSender)
-        )
-    }
-
-    fn may_get_bounce(&self) -> bool {
-        self.is_sender_verified() && !self.message.declines_bounces
+    /// True if a script may have rejected the party's copy.
+    fn may_reject(&self, party: &Party) -> bool {
+        let Party::Account(account) = party else {
+            return false;
+        };
+        self.handlings(*account, Some(self.message.topic), self.steps.len())
+            .any(|handling| handling.rejects)
     }
 
     fn handlings(
@@ -689,8 +747,8 @@ impl<'a> Case<'a> {
             .any(|(_, to, mail)| to == party && self.is(mail, kind))
     }
 
-    /// True if delivery to the party had a cause to fail: its host did not take the mail, its
-    /// account was limited or removed, or an administrator ordered a bounce.
+    /// True if delivery to the party had a cause to fail: its host or script did not take the mail,
+    /// its account was limited or removed, or an administrator ordered a bounce.
     fn may_fail(&self, party: &Party, kind: Kind) -> bool {
         let mut failures = self.steps.iter().flat_map(|step| &step.failures);
         let is_unable = |site: &Site| match party {
@@ -701,11 +759,12 @@ impl<'a> Case<'a> {
             Party::Remote(_) => false,
         };
         let is_given_up = |(before, step): (&Step, &Step)| match &step.operation {
-            Operation::ChangeJob(job, JobChange::Bounce) => (before.queue.iter())
-                .any(|copy| copy.job == *job && self.is_copy(copy, party, kind)),
+            Operation::ChangeJob(selection, JobChange::Bounce) => (before.queue.iter())
+                .any(|copy| selection.contains(copy) && self.is_copy(copy, party, kind)),
             _ => false,
         };
         failures.any(|(to, mail, _)| to == party && self.is(mail, kind))
+            || (kind == Kind::Original && self.may_reject(party))
             || self.sites().any(is_unable)
             || self.steps.iter().zip(&self.steps[1..]).any(is_given_up)
     }

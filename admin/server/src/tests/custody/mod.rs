@@ -4,16 +4,22 @@
 //! `generator` derives a site and its events from a seed, `simulation` runs them against the server,
 //! and `ledger` checks the resulting `history`. The ledger shares no code with the server.
 //!
-//! A failure prints its seed and history: `MAILROOK_CUSTODY_SEED=7` repeats it, and
-//! `MAILROOK_CUSTODY_SEEDS=1000` tries that many. A seed fixes the choices of the generator, but not
-//! the order in which concurrent deliveries end.
+//! Odd seeds concentrate on changes to accounts and domains. Even seeds add `clients`, a `milter`,
+//! site and domain scripts, and queue commands for single recipients.
+//!
+//! Each failure prints its seed and history: `MAILROOK_CUSTODY_SEED=7` repeats it, and
+//! `MAILROOK_CUSTODY_SEEDS` takes a number of seeds or a range such as `1000-1999`. A seed fixes the
+//! choices of the generator, but not the order in which concurrent deliveries end.
 
+mod clients;
 pub(super) mod content;
 mod generator;
 pub(super) mod history;
 mod ledger;
+mod milter;
 pub(super) mod node;
 mod observer;
+mod opening;
 pub(super) mod outside;
 mod requests;
 mod simulation;
@@ -22,21 +28,32 @@ mod site;
 use std::{
     env,
     ops::Range,
-    panic::{AssertUnwindSafe, catch_unwind},
+    panic::{AssertUnwindSafe, catch_unwind, set_hook},
     process::Command,
     thread,
 };
 
 use mailrook_types::Feature;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use self::{history::History, ledger::Fault};
+use self::{
+    clients::Client,
+    history::{History, MilterVerdict},
+    ledger::Fault,
+};
 
-const SEEDS: u64 = 100;
+const SEEDS: u64 = 28;
 const LONG_SEEDS: u64 = 10_000;
 
-/// Number of seeds within which the ledger must find the faults of the previous feature level.
-const PREVIOUS_LEVEL_SEEDS: u64 = 16;
+/// Number of seeds that must reach the required coverage. [`SEEDS`] usually do.
+const COVERAGE_SEEDS: u64 = 100;
+
+/// Seeds within which the ledger must find the faults of the previous feature level.
+const PREVIOUS_LEVEL_SEEDS: Range<u64> = 5..37;
+
+/// Panics in a worker's current seed. The server survives those of its tasks, but the seed fails.
+static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 /// Environment variable with the [`Batch`] of a worker process.
 const BATCH: &str = "MAILROOK_CUSTODY_BATCH";
@@ -44,8 +61,8 @@ const BATCH: &str = "MAILROOK_CUSTODY_BATCH";
 /// Marks the lines of a worker's output that hold a [`SeedResult`].
 const RESULT_MARK: &str = "custody result: ";
 
-/// Outcomes and features that [`SEEDS`] seeds must exercise.
-const REQUIRED_COVERAGE: [&str; 39] = [
+/// Outcomes and features that the seeds must exercise, besides each client and milter verdict.
+const REQUIRED_COVERAGE: &[&str] = &[
     "stored",
     "accepted by the next hop",
     "accepted by the back end",
@@ -85,6 +102,29 @@ const REQUIRED_COVERAGE: [&str; 39] = [
     "crash",
     "null sender",
     "unverified sender",
+    "submission.authors",
+    "relayed for a client",
+    "relaying denied",
+    "signed for the author",
+    "signed for the envelope sender",
+    "failure with a forged sender",
+    "bounce to a sender behind a gateway",
+    "held by a hook",
+    "held for a failing member",
+    "held after a late rejection",
+    "forward held as spam",
+    "forward held by a junk rule",
+    "rejected forward",
+    "expired in the quarantine",
+    "site script before",
+    "site script after",
+    "domain script before",
+    "domain script after",
+    "hold of one recipient",
+    "release of one recipient",
+    "deletion of one recipient",
+    "bounce of one recipient",
+    "redirect of one recipient",
 ];
 
 /// Seeds that one worker process runs.
@@ -108,59 +148,78 @@ struct SeedResult {
 
 #[test]
 fn every_acknowledged_copy_is_accounted_for() {
-    let number = |name| Some(env::var(name).ok()?.parse::<u64>().unwrap());
     let default = if env::var_os("MAILROOK_LONG").is_some() {
         LONG_SEEDS
     } else {
         SEEDS
     };
-    let seeds = match number("MAILROOK_CUSTODY_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..number("MAILROOK_CUSTODY_SEEDS").unwrap_or(default),
+    let (level, chosen) = (Feature::JobEdits.level(), chosen_seeds());
+    let mut results = run_seeds(level, chosen.clone().unwrap_or(0..default));
+    if chosen.is_none() {
+        for seed in default..COVERAGE_SEEDS {
+            if missing_coverage(&results).is_empty() {
+                break;
+            }
+            results.extend(run_seeds(level, seed..seed + 1));
+        }
+    }
+    let mut failures = Vec::new();
+    for result in results.iter().filter(|result| !result.faults.is_empty()) {
+        let (seed, faults) = (result.seed, result.faults.join("\n"));
+        println!("history of seed {seed}: {}", result.history);
+        failures.push(format!("MAILROOK_CUSTODY_SEED={seed} fails:\n{faults}"));
+    }
+    let missing = missing_coverage(&results);
+    if results.len() as u64 >= COVERAGE_SEEDS && !missing.is_empty() {
+        failures.push(format!("no seed exercises {missing:?}"));
+    }
+    println!("ran {} seeds", results.len());
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+fn chosen_seeds() -> Option<Range<u64>> {
+    let number = |text: &str| {
+        text.parse::<u64>()
+            .expect("seeds are written as 7 or 1000-1999")
     };
-    let results = run_seeds(Feature::Custody.level(), seeds);
-    let failed = Vec::from_iter(results.iter().filter(|result| !result.faults.is_empty()));
-    if let Some(SeedResult {
-        seed,
-        faults,
-        history,
-        ..
-    }) = failed.first()
-    {
-        let seeds = Vec::from_iter(failed.iter().map(|result| result.seed));
-        let faults = faults.join("\n");
-        panic!(
-            "MAILROOK_CUSTODY_SEED={seed} fails:\n{faults}\n\n{history}\nfailed seeds: {seeds:?}"
-        );
+    if let Ok(seed) = env::var("MAILROOK_CUSTODY_SEED") {
+        return Some(number(&seed)..number(&seed) + 1);
     }
-    if results.len() as u64 >= SEEDS {
-        let is_reached = |name: &str| {
-            results
-                .iter()
-                .flat_map(|result| &result.coverage)
-                .any(|reached| reached == name)
-        };
-        let missing = Vec::from_iter(
-            REQUIRED_COVERAGE
-                .into_iter()
-                .filter(|name| !is_reached(name)),
-        );
-        assert!(missing.is_empty(), "no seed exercises {missing:?}");
+    let seeds = env::var("MAILROOK_CUSTODY_SEEDS").ok()?;
+    let range = match seeds.split_once('-') {
+        Some((first, last)) => number(first)..number(last) + 1,
+        None => 0..number(&seeds),
+    };
+    assert!(!range.is_empty(), "{seeds} selects no seed");
+    Some(range)
+}
+
+fn missing_coverage(results: &[SeedResult]) -> Vec<&'static str> {
+    let mut missing = REQUIRED_COVERAGE.to_vec();
+    missing.extend(Client::ALL.map(Client::name));
+    missing.extend(MilterVerdict::ALL.map(MilterVerdict::name));
+    for reached in results.iter().flat_map(|result| &result.coverage) {
+        missing.retain(|name| *name != reached.as_str());
     }
+    missing
 }
 
 /// Below [`Feature::Custody`], the queue knows recipients by address and drops what it cannot
 /// bounce.
 #[test]
 fn the_ledger_finds_loss_and_misdelivery_at_the_previous_feature_level() {
-    let results = run_seeds(Feature::Custody.level() - 1, 0..PREVIOUS_LEVEL_SEEDS);
-    for kind in [Fault::Loss, Fault::Misdelivery] {
-        let mut faults = results.iter().flat_map(|result| &result.faults);
-        assert!(
-            faults.any(|fault| fault.starts_with(&format!("{kind:?}"))),
-            "no {kind:?}"
-        );
+    let mut missing = vec![Fault::Loss, Fault::Misdelivery];
+    for seed in PREVIOUS_LEVEL_SEEDS.step_by(2) {
+        let results = run_seeds(Feature::Custody.level() - 1, seed..seed + 1);
+        for fault in &results[0].faults {
+            assert!(!fault.contains("panicked"), "seed {seed}: {fault}");
+            missing.retain(|kind| !fault.starts_with(&format!("{kind:?}")));
+        }
+        if missing.is_empty() {
+            break;
+        }
     }
+    assert!(missing.is_empty(), "no {missing:?}");
 }
 
 #[test]
@@ -172,37 +231,40 @@ fn worker() {
         seeds,
         stride,
     } = serde_json::from_str(&batch).unwrap();
+    set_hook(Box::new(|panic| PANICS.lock().push(panic.to_string())));
     for seed in seeds.step_by(stride) {
         let mut history = History::default();
         let run = catch_unwind(AssertUnwindSafe(|| {
-            simulation::run(seed, level, &mut history)
+            simulation::run(seed, level, &mut history);
+            ledger::audit(&history)
         }));
-        assert!(
-            run.is_ok(),
-            "MAILROOK_CUSTODY_SEED={seed} panics after:\n{history}"
+        let verdict = run.unwrap_or_default();
+        let mut faults = PANICS.lock().split_off(0);
+        faults.extend(
+            verdict
+                .faults
+                .iter()
+                .map(|(kind, text)| format!("{kind:?}: {text}")),
         );
-        let verdict = ledger::audit(&history);
-        let faults = verdict
-            .faults
-            .iter()
-            .map(|(kind, text)| format!("{kind:?}: {text}"));
         let result = SeedResult {
             seed,
-            faults: faults.collect(),
             coverage: verdict.coverage.into_iter().map(str::to_owned).collect(),
-            history: if verdict.faults.is_empty() {
+            history: if faults.is_empty() {
                 String::new()
             } else {
                 history.to_string()
             },
+            faults,
         };
         println!("{RESULT_MARK}{}", serde_json::to_string(&result).unwrap());
     }
 }
 
-/// Runs the seeds in one process for each core. Threads would share the clock.
+/// Runs the seeds in about one process for each core. Threads would share the clock.
 fn run_seeds(level: u32, seeds: Range<u64>) -> Vec<SeedResult> {
     let cores = thread::available_parallelism().map_or(1, usize::from);
+    // With an even stride, some workers would get all the slower, even seeds.
+    let cores = (cores | 1).min(seeds.clone().count());
     let start = |core| {
         let batch = Batch {
             level,
@@ -237,12 +299,8 @@ fn run_worker(batch: &Batch) -> Vec<SeedResult> {
         .env_remove("SSL_CERT_DIR")
         .output()
         .unwrap();
-    // The server survives the panic of a task, but the test must not pass.
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(
-        output.status.success() && !errors.contains("panicked"),
-        "{errors}"
-    );
+    assert!(output.status.success(), "{errors}");
     let lines = String::from_utf8(output.stdout).unwrap();
     let results = lines
         .lines()

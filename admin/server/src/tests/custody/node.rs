@@ -1,13 +1,19 @@
 //! One process of the server, wired like the binary: SMTP server, spam filter, Sieve, queue runner
 //! and admin handler.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::{IpAddr, SocketAddr},
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
 
 use futures::future::BoxFuture;
 use mailrook_admin_api::{ReloadResult, ServerHealth, ServerStatus};
 use mailrook_auth::LoginServices;
 use mailrook_bayes::JunkClassifier;
-use mailrook_config::{GreylistScopeConfig, SpamFilterConfig, SpamScoreConfig, TimeSpan};
+use mailrook_config::{
+    GreylistScopeConfig, HookConfig, SmtpClientConfig, SpamFilterConfig, SpamScoreConfig, TimeSpan,
+};
 use mailrook_filter::{SpamFilter, SpamFilterDependencies};
 use mailrook_hooks::Hooks;
 use mailrook_net::{
@@ -21,18 +27,20 @@ use mailrook_sender::{
 };
 use mailrook_sieve_delivery::{SieveDelivery, SieveDependencies};
 use mailrook_smtp_server::{
-    DirectSubmission, DomainSigners, OutgoingMailDependencies, QueuedMailJournal, SieveOutbound,
-    SmtpEndpoint, SmtpServer, SmtpServerDependencies, SmtpServerSettings, SmtpServiceKind,
-    SubmissionRefusal, read_reply,
+    DirectSubmission, DomainSigners, OutgoingMailDependencies, QueuedMailJournal, RelayPermission,
+    SendingLimits, SieveOutbound, SmtpEndpoint, SmtpServer, SmtpServerDependencies,
+    SmtpServerSettings, SmtpServiceKind, SubmissionRefusal, read_reply,
 };
 use mailrook_store_api::{AccountDirectory, shard::DeduplicationKey};
 use mailrook_store_memory::MemoryCluster;
 use mailrook_trace::Tracer;
-use mailrook_types::{Address, Domain, ReversePath, StoreClientId, Timestamp};
+use mailrook_types::{Address, AddressPattern, Domain, ReversePath, StoreClientId, Timestamp};
 use tokio::io::{AsyncWriteExt, BufReader};
 
 use super::{
-    history::{DAY, Message},
+    clients::{CONFIGURATION, OWN_SENDER},
+    history::{DAY, Message, Sender},
+    milter,
     outside::{CLIENT_IP, ScriptedTransport, SharedHosts, sender_dns},
 };
 use crate::{
@@ -44,6 +52,9 @@ const QUEUE_LIFETIME: Duration = Duration::from_secs(5 * DAY);
 
 /// Score that no message reaches, so that only access rules send mail to Junk.
 const SPAM_THRESHOLD: SpamScoreConfig = SpamScoreConfig(1_000_000);
+
+static CLIENTS: LazyLock<Vec<SmtpClientConfig>> =
+    LazyLock::new(|| SmtpClientConfig::parse_all(CONFIGURATION).unwrap());
 
 pub struct Node {
     /// Connection to the store of everything but the admin handler.
@@ -68,6 +79,18 @@ impl Node {
         hosts: &SharedHosts,
         tracer: &Tracer,
         has_runner: bool,
+    ) -> Node {
+        Node::start_with(cluster, id, hosts, tracer, has_runner, false)
+    }
+
+    /// Like [`Node::start`]. With `has_clients`, the node has the client table and a milter.
+    pub fn start_with(
+        cluster: &MemoryCluster,
+        id: StoreClientId,
+        hosts: &SharedHosts,
+        tracer: &Tracer,
+        has_runner: bool,
+        has_clients: bool,
     ) -> Node {
         let store = Arc::new(cluster.connect_process());
         let signers = Arc::new(DomainSigners::new(store.clone(), hostname()));
@@ -120,7 +143,10 @@ impl Node {
             logins: login_services(),
             blocking_pool: BlockingPool::new(1, 100),
             sessions: SessionRegistry::new(),
-            filter: Some(Arc::new(spam_filter(&store))),
+            filter: Some(Arc::new(spam_filter(
+                &store,
+                has_clients.then(milter::start),
+            ))),
             outgoing: Some(OutgoingMailDependencies {
                 queue: store.clone(),
                 runner: runner.as_ref().map(QueueRunner::handle),
@@ -132,8 +158,12 @@ impl Node {
             sieve: Some(sieve),
             tracer: tracer.clone(),
         };
+        let mut settings = SmtpServerSettings::new(hostname());
+        if has_clients {
+            settings.clients = CLIENTS.to_vec();
+        }
         Node {
-            server: SmtpServer::new(SmtpServerSettings::new(hostname()), dependencies),
+            server: SmtpServer::new(settings, dependencies),
             admin: admin_handler(cluster, tracer),
             store,
             runner,
@@ -193,9 +223,9 @@ impl Node {
         }
     }
 
-    /// Sends a message to port 25, as a remote host does.
+    /// Sends a message to port 25, or as the pickup of `sendmail` does.
     pub async fn receive(&self, message: &Message, text: &str) -> Transmission {
-        let mut stream = BufReader::new(self.connect());
+        let mut stream = BufReader::new(self.connect(&message.sender));
         let mut is_deferred = false;
         let mut succeeds = async |command: &str| {
             // If the server has closed the connection, the read fails too.
@@ -230,26 +260,40 @@ impl Node {
         }
     }
 
-    fn connect(&self) -> Stream {
+    fn connect(&self, sender: &Sender) -> Stream {
         let (ours, theirs) = Stream::duplex(64 << 10);
-        let address = SocketAddr::new(CLIENT_IP.parse().unwrap(), 1234);
+        let (ip, user) = match sender {
+            Sender::Client(mail) => (
+                IpAddr::from([198, 51, 100, mail.client as u8]),
+                mail.client.unix_user(),
+            ),
+            _ => (CLIENT_IP.parse().unwrap(), None),
+        };
+        let address = SocketAddr::new(ip, 1234);
+        let (peer, service) = match user {
+            Some(_) => (PeerAddress::Unix, SmtpServiceKind::Submission),
+            None => (
+                PeerAddress::Tcp {
+                    address,
+                    local: address,
+                },
+                SmtpServiceKind::Mx,
+            ),
+        };
         let limiter = ConnectionLimiter::new(ConnectionLimits {
             login_timeout: None,
             ..ConnectionLimits::default()
         });
         let connection = ClientConnection {
             stream: theirs,
-            peer: PeerAddress::Tcp {
-                address,
-                local: address,
-            },
             id: SessionId::next(),
-            permit: limiter.admit(Some(address.ip())).unwrap(),
+            permit: limiter.admit(peer.ip()).unwrap(),
+            peer,
             shutdown: ShutdownSignal::never(),
         };
         let endpoint = SmtpEndpoint {
             name: "smtp",
-            service: SmtpServiceKind::Mx,
+            service,
             tls: None,
             implicit_tls: false,
             plaintext_auth: false,
@@ -257,8 +301,20 @@ impl Node {
             limiter,
             drain_timeout: Duration::ZERO,
         };
-        tokio::spawn(self.server.run_session(Arc::new(endpoint), connection));
+        let (server, endpoint) = (&self.server, Arc::new(endpoint));
+        tokio::spawn(match user.map(|user| self.program_permission(user)) {
+            None => server.run_session(endpoint, connection),
+            permission => server.run_permitted_session(endpoint, connection, permission),
+        });
         ours
+    }
+
+    fn program_permission(&self, user: &str) -> Arc<RelayPermission> {
+        let domain = Address::parse(OWN_SENDER).unwrap().domain;
+        let senders = vec![AddressPattern::Domain(domain.clone())];
+        let limits = SendingLimits::per_hour(0, 0);
+        let defaults = RelayPermission::for_program(user.to_owned(), senders, domain, limits);
+        Arc::new(self.server.program_permission(1_000, Some(user), defaults))
     }
 }
 
@@ -266,7 +322,7 @@ fn hostname() -> Domain {
     Domain::parse("mx.site.test").unwrap()
 }
 
-fn spam_filter(store: &Arc<MemoryCluster>) -> SpamFilter {
+fn spam_filter(store: &Arc<MemoryCluster>, hook: Option<HookConfig>) -> SpamFilter {
     let settings = SpamFilterConfig {
         spam_threshold: SPAM_THRESHOLD,
         greylist: GreylistScopeConfig::Never,
@@ -277,7 +333,7 @@ fn spam_filter(store: &Arc<MemoryCluster>) -> SpamFilter {
         dns: Arc::new(sender_dns()),
         shared: store.clone(),
         classifier: JunkClassifier::new(store.clone()),
-        hooks: Hooks::new(Vec::new(), 1 << 20).unwrap(),
+        hooks: Hooks::new(Vec::from_iter(hook), 1 << 20).unwrap(),
         reports: None,
         blocking_pool: BlockingPool::new(1, 100),
     };

@@ -27,7 +27,7 @@ use super::{
     history::{AccountNumber, Authentication, HostBehaviour, Message, Party, Sender},
 };
 
-/// Address of the client that brings all inbound mail.
+/// Address of the client that brings the mail of remote senders.
 pub const CLIENT_IP: &str = "192.0.2.7";
 
 static DKIM_KEYS: LazyLock<DomainDkimKeys> = LazyLock::new(|| {
@@ -205,7 +205,25 @@ pub fn sender_dns() -> FakeResolver {
 
 /// Returns a message as its sender transmits it. A signature has a time, so a retry must reuse it.
 pub fn transmitted_text(message: &Message) -> String {
-    let text = message_text(message);
+    let mut text = String::new();
+    if let Sender::Client(mail) = &message.sender {
+        let first = if mail.names_authorised_host {
+            CLIENT_IP
+        } else {
+            "203.0.113.9"
+        };
+        for ip in [first, CLIENT_IP] {
+            text += &format!("Received: from origin.test (origin.test [{ip}]) by client.test");
+            text += " with ESMTP; Fri, 18 Dec 2026 12:00:00 +0000\r\n";
+        }
+        text.extend(mail.is_tagged_as_spam.then_some("X-Spam-Flag: YES\r\n"));
+    }
+    text.extend(
+        message
+            .verdict
+            .map(|verdict| format!("X-Verdict: {verdict:?}\r\n")),
+    );
+    text += &message_text(message);
     let is_signed = matches!(
         message.sender,
         Sender::Remote(Authentication::DkimForSender | Authentication::DkimForAuthor)

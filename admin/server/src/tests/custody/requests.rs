@@ -4,14 +4,15 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 
 use super::{
+    clients::OTHER_SENDER,
     content::{SCRIPT_NAME, vacation_text},
-    history::{AccountNumber, Operation, Party, Scope, Script, ScriptAction, Sender},
+    history::{AccountNumber, JobChange, Operation, Party, Scope, Script, ScriptAction, Sender},
     outside::backend_login,
-    site::{BACKEND_DOMAIN, FIRST_DOMAINS, Site},
+    site::{BACKEND_DOMAIN, FIRST_DOMAINS, Site, domain_of},
 };
 
 /// Requests that create the first domains, and a back end that listens on a loopback port.
-pub fn setup(backend_port: u16) -> Vec<Value> {
+pub fn setup(backend_port: u16, has_clients: bool) -> Vec<Value> {
     let lmtp = json!({"host": "127.0.0.1", "port": backend_port, "security": "plaintext"});
     let settings =
         json!({"delivery": {"lmtp": lmtp}, "verify_recipients": false, "client_address": "off"});
@@ -21,12 +22,22 @@ pub fn setup(backend_port: u16) -> Vec<Value> {
         json!({"command": "backend-add", "name": "old", "settings": settings}),
         json!({"command": "domain-backend", "domain": BACKEND_DOMAIN, "backend": "old"}),
     ]);
+    if has_clients {
+        let other = domain_of(OTHER_SENDER);
+        requests.push(add_domain(other));
+        requests.push(json!({"command": "domain-backend", "domain": other, "backend": "old"}));
+        requests.extend([FIRST_DOMAINS[0], BACKEND_DOMAIN, other].map(create_key));
+    }
     requests
 }
 
 /// Requests for an operation on a site. If one is refused, those before it affect no mail.
 pub fn for_operation(operation: &Operation, site: &Site) -> Vec<Value> {
     let address_of = |account: &AccountNumber| &site.accounts[account].address;
+    let named = |party: &Party| match party {
+        Party::Account(account) => json!(address_of(account)),
+        Party::Remote(address) => json!(address),
+    };
     let scoped = |scope: &Scope| match scope {
         Scope::Site => json!({}),
         Scope::Domain(domain) => json!({"domain": domain}),
@@ -39,7 +50,7 @@ pub fn for_operation(operation: &Operation, site: &Site) -> Vec<Value> {
         Operation::Send(message) => match &message.sender {
             Sender::User {
                 account, author, ..
-            } if author != address_of(account) => {
+            } if author != address_of(account) && author != OTHER_SENDER => {
                 json!({"command": "delegation", "operation": "send-as-add", "grantee": address_of(account), "address": author})
             }
             _ => return Vec::new(),
@@ -93,7 +104,19 @@ pub fn for_operation(operation: &Operation, site: &Site) -> Vec<Value> {
             "command": "forward-set", "address": address_of(account), "targets": targets, "keep_copy": keeps_copy,
         }),
         Operation::SetScript(account, script) => {
-            return activate_script(address_of(account), script);
+            let address = address_of(account);
+            let mut requests = put_script(address, SCRIPT_NAME, script);
+            requests.push(
+                json!({"command": "sieve-activate", "address": address, "name": SCRIPT_NAME}),
+            );
+            return requests;
+        }
+        Operation::SetSharedScript(scope, stage, script) => {
+            let owner = match scope {
+                Scope::Domain(domain) => domain.as_str(),
+                _ => "site",
+            };
+            return put_script(owner, &format!("{stage:?}").to_lowercase(), script);
         }
         Operation::SetVacation(account) => {
             let vacation = json!({"enabled": true, "text": vacation_text(*account)});
@@ -121,14 +144,16 @@ pub fn for_operation(operation: &Operation, site: &Site) -> Vec<Value> {
             let mut request = scoped(&journal.scope);
             request["command"] = json!("journal");
             request["operation"] = json!("add");
-            request["to"] = match &journal.archive {
-                Party::Account(account) => json!(address_of(account)),
-                Party::Remote(address) => json!(address),
-            };
+            request["to"] = named(&journal.archive);
             request
         }
-        Operation::ChangeJob(job, change) => {
-            json!({"command": "queue-change", "jobs": [job], "change": format!("{change:?}").to_lowercase()})
+        Operation::ChangeJob(selection, change) => {
+            let (change, to) = match change {
+                JobChange::Redirect(to) => ("redirect".to_owned(), Some(named(to))),
+                _ => (format!("{change:?}").to_lowercase(), None),
+            };
+            let recipient = selection.recipient.as_ref().map(named);
+            json!({"command": "queue-change", "jobs": [selection.job], "change": change, "recipient": recipient, "to": to})
         }
     };
     vec![request]
@@ -143,7 +168,7 @@ fn create_key(domain: &str) -> Value {
     json!({"command": "dkim-create", "domain": domain, "algorithms": ["ed25519"]})
 }
 
-fn activate_script(address: &str, script: &Script) -> Vec<Value> {
+fn put_script(address: &str, name: &str, script: &Script) -> Vec<Value> {
     let mut requests = Vec::new();
     let action = match &script.action {
         ScriptAction::Discard => "discard".to_owned(),
@@ -159,9 +184,6 @@ fn activate_script(address: &str, script: &Script) -> Vec<Value> {
         "require [\"fileinto\", \"reject\"];\nif header :is \"X-Topic\" \"topic{}\" {{ {action}; }}\n",
         script.topic
     );
-    requests.extend([
-        json!({"command": "sieve-put", "owner": address, "name": SCRIPT_NAME, "script": STANDARD.encode(text)}),
-        json!({"command": "sieve-activate", "address": address, "name": SCRIPT_NAME}),
-    ]);
+    requests.push(json!({"command": "sieve-put", "owner": address, "name": name, "script": STANDARD.encode(text)}));
     requests
 }

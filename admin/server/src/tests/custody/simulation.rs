@@ -8,7 +8,7 @@ use std::{mem, net::TcpListener, sync::Arc, time::Duration};
 use mailrook_sender::{UNDELIVERABLE_JOB_OVERHEAD, UndeliverableExpiry};
 use mailrook_store_api::{AccountDirectory, MailQueue};
 use mailrook_store_memory::MemoryCluster;
-use mailrook_types::{Address, StoreClientId, Timestamp};
+use mailrook_types::{Address, Feature, StoreClientId, Timestamp};
 use serde_json::Value;
 use tokio::{
     runtime::{Builder, Runtime},
@@ -16,10 +16,14 @@ use tokio::{
 };
 
 use super::{
-    generator::{Generator, OPERATIONS, REMOTE_ARCHIVE},
-    history::{DAY, History, HostBehaviour, Message, Operation, Party, QueuedCopy, Sender, Step},
+    generator::{Generator, REMOTE_ARCHIVE},
+    history::{
+        DAY, History, Hold, HostBehaviour, LONG_WAIT, Message, Operation, Party, QueuedCopy,
+        Sender, Step,
+    },
     node::{Node, Transmission},
     observer::{SHARD, StoreObserver, TraceObserver},
+    opening,
     outside::{SharedHosts, serve_backend, transmitted_text},
     requests,
     site::Site,
@@ -31,6 +35,10 @@ const START: Timestamp = Timestamp::from_secs(1_797_595_200);
 
 /// Interval at which the runner polls the queue.
 const TICK: Duration = Duration::from_millis(500);
+
+/// Longest jump of the paused clock while a session waits for the milter's socket. Without a timer
+/// of this period, the clock would jump to the hook's timeout.
+const SOCKET_TICK: Duration = Duration::from_millis(10);
 
 /// Number of ticks within which the runner must have tried all mail that is due.
 const TICKS_MAX: usize = 1_000;
@@ -60,13 +68,29 @@ struct Simulation<'a> {
     history: &'a mut History,
 }
 
-/// Runs a seed at a feature level. If the server panics, `history` has the steps until then.
-pub fn run(seed: u64, level: u32, history: &mut History) {
+/// Runs a seed, at no feature level above `level_max`. If the server panics, `history` has the steps
+/// until then.
+pub fn run(seed: u64, level_max: u32, history: &mut History) {
     Timestamp::set_cluster_time(Some(START));
-    let mut generator = Generator::new(seed);
-    history.has_small_hold_store = generator.chance(25);
+    let (has_clients, turn) = (seed.is_multiple_of(2), (seed / 2) as usize);
+    let mut generator = Generator::new(seed, has_clients);
+    let level = match seed % 4 {
+        1 => Feature::Custody.level().min(level_max),
+        _ => level_max,
+    };
+    (history.level, history.has_clients) = (level, has_clients);
+    history.has_small_hold_store = match has_clients {
+        true => opening::needs_small_hold_store(turn),
+        false => generator.chance(25),
+    };
     let mut simulation = Simulation::start(level, history);
-    for index in 0..OPERATIONS {
+    if has_clients {
+        for mut operation in opening::operations(turn) {
+            generator.complete(&mut operation, simulation.queue());
+            simulation.step(operation, None);
+        }
+    }
+    for index in generator.indices() {
         let operation = generator.operation(index, &simulation.site, simulation.queue());
         let crash_at = generator.crash_at(&operation);
         simulation.step(operation, crash_at);
@@ -82,6 +106,12 @@ pub fn paused_runtime() -> Runtime {
         .unwrap()
 }
 
+async fn tick_forever() {
+    loop {
+        sleep(SOCKET_TICK).await;
+    }
+}
+
 fn advance_clock(by: Duration) {
     Timestamp::set_cluster_time(Some(Timestamp::now().saturating_add(by)));
 }
@@ -92,7 +122,7 @@ impl Simulation<'_> {
         cluster.set_level(level);
         let backend = TcpListener::bind("127.0.0.1:0").unwrap();
         backend.set_nonblocking(true).unwrap();
-        let setup = requests::setup(backend.local_addr().unwrap().port());
+        let setup = requests::setup(backend.local_addr().unwrap().port(), history.has_clients);
         let mut simulation = Simulation {
             node: None,
             runtime: paused_runtime(),
@@ -176,7 +206,7 @@ impl Simulation<'_> {
         }
         let clock = Timestamp::now().saturating_since(START).as_secs();
         self.site.apply(&operation);
-        self.settle();
+        let has_run = self.settle() || crash_at.is_some();
         if crash_at.is_some() {
             self.restart(self.node().runner.is_some());
             if let (Operation::Send(message), true) = (&operation, transmission.is_deferred) {
@@ -195,10 +225,13 @@ impl Simulation<'_> {
             queue: Vec::new(),
         };
         step.failures = mem::take(&mut self.hosts.lock().failures);
-        if !self.queue().is_empty() || matches!(step.operation, Operation::Send(_)) {
+        let is_send = matches!(step.operation, Operation::Send(_));
+        if is_send || !self.queue().is_empty() {
+            step.queue = self.runtime.block_on(self.store.queue());
+        }
+        if is_send || has_run || step.queue != self.queue() {
             step.arrivals
                 .extend(self.runtime.block_on(self.store.arrivals(&self.site)));
-            step.queue = self.runtime.block_on(self.store.queue());
         }
         self.history.steps.push(step);
     }
@@ -214,20 +247,32 @@ impl Simulation<'_> {
 
     fn send(&mut self, message: &Message, text: &str) -> Transmission {
         self.sent.push(message.number);
-        match &message.sender {
+        let ticker = self
+            .history
+            .has_clients
+            .then(|| self.runtime.spawn(tick_forever()));
+        let transmission = match &message.sender {
             Sender::User { account, .. } => {
                 let user = &self.site.accounts[account].address;
                 self.runtime
                     .block_on(self.node().submit(user, message, text))
             }
             _ => self.runtime.block_on(self.node().receive(message, text)),
+        };
+        if let Some(ticker) = ticker {
+            ticker.abort();
         }
+        transmission
     }
 
     fn wait(&mut self, time: Duration) {
         // The trace may expire meanwhile.
         self.trace.read(&self.sent, &mut self.history.trace);
+        let start = Timestamp::now();
         advance_clock(time);
+        if self.history.has_clients && time.as_secs() == LONG_WAIT {
+            self.review_quarantine(start);
+        }
         let expiry = UndeliverableExpiry {
             queue: Arc::new(self.cluster.clone()),
             directory: Arc::new(self.cluster.clone()),
@@ -239,6 +284,23 @@ impl Simulation<'_> {
             },
         };
         self.runtime.block_on(expiry.run(Timestamp::now())).unwrap();
+    }
+
+    /// Runs the reviews that let the quarantine expire in a long wait: one at its start, and one on
+    /// each day of the warning period.
+    fn review_quarantine(&self, start: Timestamp) {
+        if self
+            .queue()
+            .iter()
+            .all(|copy| copy.hold != Some(Hold::Rule))
+        {
+            return;
+        }
+        for day in [0].into_iter().chain(23..=LONG_WAIT / DAY) {
+            let now = start.saturating_add(Duration::from_secs(day * DAY));
+            let review = self.node().admin.review_held_mail(now, u64::MAX);
+            self.runtime.block_on(Box::pin(review)).unwrap();
+        }
     }
 
     /// Kills the node, if there is one, and starts another.
@@ -255,34 +317,37 @@ impl Simulation<'_> {
         let listener = tokio::net::TcpListener::from_std(self.backend.try_clone().unwrap());
         tokio::spawn(serve_backend(listener.unwrap(), self.hosts.clone()));
         let tracer = self.trace.tracer();
-        self.node = Some(Node::start(
+        self.node = Some(Node::start_with(
             &self.cluster,
             id,
             &self.hosts,
             &tracer,
             has_runner,
+            self.history.has_clients,
         ));
     }
 
-    /// Runs the node until no mail is due, or until it has lost the store.
-    fn settle(&self) {
+    /// Runs the node until no mail is due, or until it has lost the store. Returns false if it was idle.
+    fn settle(&self) -> bool {
         let node = self.node();
-        let Some(runner) = &node.runner else { return };
+        let Some(runner) = &node.runner else {
+            return false;
+        };
         self.runtime.block_on(async {
-            for _ in 0..TICKS_MAX {
+            for tick in 0..TICKS_MAX {
                 let Ok(next) = node.store.next_claim_time(SHARD).await else {
-                    return;
+                    return true;
                 };
                 let is_due =
                     next.is_some_and(|next| next <= Timestamp::now().saturating_add(TAKEOVER));
                 if !is_due && runner.handle().active_jobs() == 0 {
-                    return;
+                    return tick > 0;
                 }
                 sleep(TICK).await;
                 advance_clock(TICK);
             }
             panic!("the queue does not become idle");
-        });
+        })
     }
 
     fn node(&self) -> &Node {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::history::{
-    AccountNumber, Journal, Operation, Party, Rule, Scope, Script, ScriptAction, Topic,
+    AccountNumber, Journal, Operation, Party, Rule, Scope, Script, ScriptAction, Stage, Topic,
 };
 
 /// Local domains at the start of a run.
@@ -24,6 +24,7 @@ pub struct Site {
     pub aliases: BTreeMap<String, Vec<String>>,
     pub rules: BTreeMap<Topic, Rule>,
     pub journals: Vec<Journal>,
+    pub shared_scripts: Vec<(Scope, Stage, Script)>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -44,10 +45,14 @@ struct ForwardTarget {
     account: Option<AccountNumber>,
 }
 
-/// Effect of an account's script and forwarding on a message.
+/// Effect of the scripts and an account's forwarding on a message.
 #[derive(Default)]
 pub struct Handling {
     pub discards: bool,
+    /// True if it discards by `reject`.
+    pub rejects: bool,
+    /// Kind of the site or domain script that acts, if one does.
+    pub shared_script: Option<&'static str>,
     pub stores: bool,
     pub forwards: Vec<Forward>,
 }
@@ -70,6 +75,7 @@ impl Default for Site {
             aliases: BTreeMap::new(),
             rules: BTreeMap::new(),
             journals: Vec::new(),
+            shared_scripts: Vec::new(),
         }
     }
 }
@@ -110,6 +116,13 @@ impl Site {
         format!("{local}@{domain}")
     }
 
+    /// True if the recipient is in no local domain.
+    pub fn is_remote(&self, address: &str) -> bool {
+        let address = self.canonical(address);
+        let domain = domain_of(&address);
+        domain != BACKEND_DOMAIN && !self.domains.contains_key(domain)
+    }
+
     /// Finds the account whose own address this is.
     pub fn account_at(&self, address: &str) -> Option<AccountNumber> {
         let address = self.canonical(address);
@@ -135,6 +148,60 @@ impl Site {
     /// server generates has no topic.
     pub fn handling(&self, number: AccountNumber, topic: Option<Topic>) -> Option<Handling> {
         let account = self.accounts.get(&number)?;
+        if let Some(before) = self.shared_handling(account, Stage::Before, topic) {
+            return Some(before);
+        }
+        let own = self.own_handling(account, topic);
+        let is_kept = own.stores
+            && account
+                .script
+                .as_ref()
+                .is_none_or(|script| Some(script.topic) != topic);
+        Some(match self.shared_handling(account, Stage::After, topic) {
+            Some(mut after) if is_kept => {
+                after.forwards.extend(own.forwards);
+                after
+            }
+            _ => own,
+        })
+    }
+
+    /// Effect of the first site or domain script that acts at this stage. Each action ends the chain.
+    fn shared_handling(
+        &self,
+        account: &Account,
+        stage: Stage,
+        topic: Option<Topic>,
+    ) -> Option<Handling> {
+        if account.is_at_backend {
+            return None;
+        }
+        let domain = Scope::Domain(domain_of(&account.address).to_owned());
+        let order = match stage {
+            Stage::Before => [
+                (Scope::Site, "site script before"),
+                (domain, "domain script before"),
+            ],
+            Stage::After => [
+                (domain, "domain script after"),
+                (Scope::Site, "site script after"),
+            ],
+        };
+        order.into_iter().find_map(|(scope, name)| {
+            let mut scripts = self.shared_scripts.iter();
+            let (_, _, script) = scripts.rfind(|(of, at, _)| *of == scope && *at == stage)?;
+            let alone = Account {
+                script: Some(script.clone()),
+                ..Account::default()
+            };
+            (Some(script.topic) == topic).then(|| Handling {
+                shared_script: Some(name),
+                ..self.own_handling(&alone, topic)
+            })
+        })
+    }
+
+    fn own_handling(&self, account: &Account, topic: Option<Topic>) -> Handling {
         let forward = |parties| Forward {
             parties,
             is_filing: false,
@@ -154,11 +221,12 @@ impl Site {
             .filter(|script| Some(script.topic) == topic);
         let stores = match script.map(|script| &script.action) {
             None => forwards.is_empty() || account.keeps_copy,
-            Some(ScriptAction::Discard | ScriptAction::Reject) => {
-                return Some(Handling {
+            Some(action @ (ScriptAction::Discard | ScriptAction::Reject)) => {
+                return Handling {
                     discards: true,
+                    rejects: matches!(action, ScriptAction::Reject),
                     ..Handling::default()
-                });
+                };
             }
             Some(ScriptAction::File) => true,
             Some(ScriptAction::FileShared(owner, address)) => {
@@ -183,11 +251,11 @@ impl Site {
                 false
             }
         };
-        Some(Handling {
-            discards: false,
+        Handling {
             stores,
             forwards,
-        })
+            ..Handling::default()
+        }
     }
 
     /// Applies an operation that the server has accepted.
@@ -250,6 +318,9 @@ impl Site {
                 (account.forwarding, account.keeps_copy) = (forwarding, keeps_copy);
             }
             Operation::SetScript(account, script) => self.account(account).script = Some(script),
+            Operation::SetSharedScript(scope, stage, script) => {
+                self.shared_scripts.push((scope, stage, script))
+            }
             Operation::SetQuota(account, has_quota) => self.account(account).has_quota = has_quota,
             Operation::AddRule(rule) => _ = self.rules.insert(rule.topic, rule),
             Operation::RemoveRule(topic) => _ = self.rules.remove(&topic),
@@ -320,7 +391,9 @@ impl Site {
             .collect();
         self.replace_targets(|target| Some(moved(&target, from, to)));
         let rules = self.rules.values_mut().map(|rule| &mut rule.scope);
-        for scope in rules.chain(self.journals.iter_mut().map(|journal| &mut journal.scope)) {
+        let journals = self.journals.iter_mut().map(|journal| &mut journal.scope);
+        let scripts = self.shared_scripts.iter_mut().map(|(scope, _, _)| scope);
+        for scope in rules.chain(journals).chain(scripts) {
             if *scope == Scope::Domain(from.to_owned()) {
                 *scope = Scope::Domain(to.to_owned());
             }
