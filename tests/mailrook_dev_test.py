@@ -101,6 +101,12 @@ class Script(unittest.TestCase):
         self.assertIn("with config.toml", self.call("run"))
         self.assertNotIn("with config.toml", self.call("build"))
 
+    def test_arm64_release_runs_with_any_page_size(self):
+        self.fake("bin/cargo", 'echo "page=$JEMALLOC_SYS_WITH_LG_PAGE."')
+        for machine, expected in [("aarch64", "page=16."), ("x86_64", "page=.")]:
+            self.fake("on-machine", f'HOSTTYPE={machine} exec {self.clone}/mailrook-dev "$@"')
+            self.assertIn(expected, self.call("build", program="on-machine"))
+
     def test_own_cargo_configuration_is_kept_and_used(self):
         self.path(".cargo/config.toml").write_text("[alias]\n")
         self.assertIn("target-dir", self.call("setup", status=1))
@@ -109,6 +115,8 @@ class Script(unittest.TestCase):
 
     def test_long_tier_builds_only_the_releases_of_the_selected_tests(self):
         self.fake("bin/dpkg-query", "echo install ok installed")
+        self.fake("bin/apt-get", "")
+        self.fake("bin/dpkg-deb", "")
         self.fake("upgrade", "")
         self.assertNotIn("Building the binary of", self.call("test", "--long", "imap"))
         self.fake("upgrade", "echo cluster_of_release_0_2_0: test")
