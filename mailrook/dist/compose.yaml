@@ -1,5 +1,10 @@
-# A three-node test cluster on one machine; see docs/guides/operations/containers.md for how to start it. In production, run one node on each of
-# three machines: `docker compose up -d node1` on the first, and publish the same ports as node1 on all three.
+# A three-node test cluster that is set up by hand. For new deployments, use the files in deploy/compose.
+#
+#   docker compose run --rm node1 setup --cluster --account alice@example.org
+#   docker compose up -d --wait node1
+#   docker compose exec -T node1 mailrook node token | docker compose run --rm -T node2 setup --join -
+#   docker compose exec -T node1 mailrook node token | docker compose run --rm -T node3 setup --join -
+#   docker compose up -d --wait
 name: mailrook
 
 x-node: &node
@@ -46,10 +51,4 @@ volumes: { node1: {}, node2: {}, node3: {}, tls1: {}, tls2: {}, tls3: {} }
 configs:
   # Shared by all nodes; each takes its name from `hostname` above. `docker compose run --rm node1 config example` shows all settings.
   mailrook.toml:
-    content: |
-      [cluster]
-      listen = ["*:7424"]
-      # `setup` creates these files; replace them with a certificate issued by a CA.
-      [[tls.certificate]]
-      chain = "/etc/mailrook/tls/server.pem"
-      key = "/etc/mailrook/tls/server.key"
+    file: compose.toml

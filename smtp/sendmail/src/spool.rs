@@ -129,6 +129,11 @@ pub enum SpoolError {
 /// of the server's user.
 pub fn make(path: &Path, owner: Option<(u32, u32)>) -> io::Result<()> {
     let has_spool_mode = |data: fs::Metadata| data.is_dir() && data.mode() & 0o7777 == SPOOL_MODE;
+    // The container image links to a directory on its volume, which may be empty. Root creates
+    // nothing through a link.
+    if path.is_symlink() && !path.try_exists()? && !geteuid().is_root() {
+        return make(&path.with_file_name(fs::read_link(path)?), owner);
+    }
     // A link to a spool that needs no change may be used.
     if path.is_symlink() && has_spool_mode(fs::metadata(path)?) {
         return Ok(());
@@ -707,6 +712,15 @@ mod tests {
             SpoolHealth::read(&spool, now + 2 * OVERDUE_AFTER).overdue,
             1
         );
+    }
+
+    #[test]
+    fn make_creates_the_target_of_a_dangling_link_unless_root() {
+        let folder = tempfile::tempdir().unwrap();
+        let link = folder.path().join("link");
+        std::os::unix::fs::symlink("target", &link).unwrap();
+        assert_eq!(make(&link, None).is_ok(), !geteuid().is_root());
+        assert_eq!(link.is_dir(), !geteuid().is_root());
     }
 
     #[test]
