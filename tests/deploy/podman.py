@@ -84,6 +84,9 @@ def engine(base):
         DOCKER_HOST="unix:///run/podman.sock",
         TMPDIR=str(work),
     )
+    # With netavark 1.4, a bridge's MAC address changes as containers come and go. Unless that is
+    # announced, the others lose their gateway and DNS until their ARP entries expire.
+    Path("/proc/sys/net/ipv4/conf/all/arp_notify").write_text("1")
     build_image(base)
     subprocess.Popen(["podman", "system", "service", "-t", "0", os.environ["DOCKER_HOST"]])
     until(lambda: os.stat("/run/podman.sock"))
