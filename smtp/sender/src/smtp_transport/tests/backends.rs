@@ -532,7 +532,7 @@ async fn lmtp_socket_gets_spam_with_its_subaddress() {
     let listener = tokio::net::UnixListener::bind(&path).unwrap();
     tokio::spawn(async move {
         let (mut client, _) = listener.accept().await.unwrap();
-        let mut host = tokio::net::TcpSocket::new_v4()
+        let mut host = TcpSocket::new_v4()
             .unwrap()
             .connect(([127, 0, 0, 1], port).into())
             .await
