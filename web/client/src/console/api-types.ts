@@ -4,6 +4,8 @@ export interface Operations {
   "domain-add": { request: { domain: Domain; without_keys?: boolean }; reply: { done: boolean; note: string } | { done: boolean }; read_only: false };
   "domain-list": { request: { after?: Domain | null; limit?: number | null }; reply: { domains: Array<DomainInfo> }; read_only: true };
   "domain-remove": { request: { domain: Domain }; reply: { done: boolean; note: string } | { done: boolean }; read_only: false };
+  "delimiter-show": { request: Record<string, never>; reply: { recipient_delimiters: string }; read_only: true };
+  "delimiter-set": { request: { delimiters: string }; reply: { done: boolean }; read_only: false };
   "domain-catch-all": { request: { domain: Domain; target?: Address | null }; reply: { done: boolean }; read_only: false };
   "domain-backend": { request: { backend?: string | null; domain: Domain }; reply: { done: boolean }; read_only: false };
   "backend-add": { request: { name: string; settings: BackendChange }; reply: { backend: BackendInfo }; read_only: false };
@@ -16,12 +18,15 @@ export interface Operations {
   "domain-dns": { request: { domain: Domain }; reply: { records: Array<DnsRecord> }; read_only: true };
   "domain-dns-check": { request: { domain: Domain }; reply: { dns_check: DnsCheck }; read_only: true };
   "dkim-create": { request: { algorithms: Array<DkimKeyKind>; domain: Domain; selector?: string | null }; reply: { dkim_keys: Array<DkimKey> }; read_only: false };
+  "dkim-import": { request: { domain: Domain; private_key: Secret; selector: string; unseen?: boolean }; reply: { dkim_keys: Array<DkimKey> }; read_only: false };
   "dkim-list": { request: { domain: Domain }; reply: { dkim_keys: Array<DkimKey> }; read_only: true };
   "dkim-activate": { request: { domain: Domain; selector: string; unseen?: boolean }; reply: { done: boolean }; read_only: false };
   "dkim-retire": { request: { domain: Domain; selector: string }; reply: { done: boolean }; read_only: false };
   "dkim-remove": { request: { domain: Domain; selector: string }; reply: { done: boolean }; read_only: false };
   "account-add": { request: { address: Address; password?: Secret | null; quota_bytes?: number | null; quota_messages?: number | null }; reply: { account: AccountInfo; sieve?: AccountSieveInfo | null; usage: AccountUsage | null }; read_only: false };
   "account-import": { request: { accounts: Array<ImportedAccount>; dry_run?: boolean }; reply: { imported_accounts: Array<ImportOutcome> }; read_only: false };
+  "apply-plan": { request: { declarations?: Array<Declaration> }; reply: { apply_plan: ApplyPlan }; read_only: true };
+  "apply-mark": { request: { domains?: Array<Domain>; unfinished?: boolean }; reply: { done: boolean }; read_only: false };
   "account-list": { request: { after?: Address | null; domain?: Domain | null; limit?: number | null; prefix?: string | null }; reply: { accounts: Array<AccountInfo> }; read_only: true };
   "account-search": { request: { after?: Address | null; domain?: Domain | null; limit?: number | null; text: string }; reply: { found_accounts: Array<AccountWithUsage>; next: Address | null }; read_only: true };
   "account-show": { request: { address: Address }; reply: { account: AccountInfo; sieve?: AccountSieveInfo | null; usage: AccountUsage | null }; read_only: true };
@@ -90,7 +95,7 @@ export interface Operations {
   "queue-subjects": { request: { ids: Array<QueuedMessageName> }; reply: { queued_subjects: Array<QueuedSubject> }; read_only: true };
   "queue-preview": { request: { id: QueuedMessageName }; reply: { queued_preview: QueuedPreview }; read_only: true };
   "queue-read": { request: { id: QueuedMessageName; piece: number }; reply: { ends: boolean; octets: string }; read_only: true };
-  "queue-change": { request: { change: QueueAction; jobs: Array<QueuedJobName> }; reply: { changed_jobs: number; denied_jobs: number; reported_jobs: number; under_way_jobs: number; unreached: Array<UnreachedShard> }; read_only: false };
+  "queue-change": { request: { change: QueueAction; jobs: Array<QueuedJobName>; recipient?: QueueAddressFilter | null; to?: Address | null }; reply: { changed_jobs: number; denied_jobs: number; reported_jobs: number; under_way_jobs: number; unreached: Array<UnreachedShard> }; read_only: false };
   "queue-summary": { request: { limit?: number | null }; reply: QueueOverview; read_only: true };
   "doctor": { request: { domain?: Domain | null; try_out?: Domain | null }; reply: { findings: Array<Finding> }; read_only: true };
   "backup-create": { request: { destination?: BackupDestination | null; init?: boolean }; reply: { backup_run: BackupRun }; read_only: false };
@@ -185,7 +190,7 @@ export interface Operations {
   "rule/list": { request: { after?: string | null; scope?: RuleScopeInput }; reply: { rule_reply: { rules: Array<RuleInfo> } }; read_only: true };
   "rule/remove": { request: { ids: Array<string> }; reply: { rule_reply: { removed: Array<RuleInfo> } }; read_only: false };
   "rule/test": { request: { message: RuleTestMessage }; reply: { rule_reply: { alias_refusal: string | null; destinations: Array<RuleTestDestination>; omitted: number; rejected_at_rcpt: boolean } }; read_only: true };
-  "rule/alias-senders": { request: { alias: Address; senders?: Array<string> }; reply: { rule_reply: { alias: Address; changed: boolean; senders: Array<string> } }; read_only: false };
+  "rule/alias-senders": { request: { alias: Address; senders?: Array<string> }; reply: { rule_reply: { alias: Address; changed: boolean; senders: Array<string>; warning?: string | null } }; read_only: false };
   "account-sync/start": { request: { adopt?: AccountSyncSelection | null; dry_run?: boolean; force?: boolean }; reply: { account_sync_reply: { pending: AccountSyncReplyPending } } | { account_sync_reply: { run: AccountSyncRun } }; read_only: false };
   "account-sync/poll": { request: { id: string }; reply: { account_sync_reply: { pending: AccountSyncReplyPending } } | { account_sync_reply: { run: AccountSyncRun } }; read_only: true };
   "account-sync/status": { request: Record<string, never>; reply: { account_sync_reply: { status: AccountSyncStatus } }; read_only: true };
@@ -199,12 +204,14 @@ export interface Operations {
 
 export const READ_OPERATIONS: readonly string[] = [
   "domain-list",
+  "delimiter-show",
   "backend-list",
   "backend-show",
   "backend-check",
   "domain-dns",
   "domain-dns-check",
   "dkim-list",
+  "apply-plan",
   "account-list",
   "account-search",
   "account-show",
@@ -307,6 +314,9 @@ export type AdministratorReply = { administrators: Array<AdministratorInfo>; cha
 export type AliasInfo = { alias: Address; senders?: Array<string> | null; targets: Array<Address> };
 export type AppPasswordInfo = { created: string; last_use: AppPasswordUse | null; name: string; scopes: Array<PasswordScope> };
 export type AppPasswordUse = { at: string; network: string | null; protocol: PasswordScope };
+export type ApplyPlan = { problems: Array<ApplyProblem>; steps: Array<ApplyStep>; unfinished_domains: Array<Domain> };
+export type ApplyProblem = { declaration: number; key: string | null; message: string };
+export type ApplyStep = { declaration: number; description: string; request: string };
 export type AuditEntryInfo = { actor: string; at: string; command: string; error: string | null; login_user: string | null; login_user_verified: boolean; node: string; outcome: string; subject: string | null };
 export type AutoRebalanceStatus = { activity: string; bytes_per_second: number };
 export type AutoexpungeInfo = { account: Address | null; domain: Domain | null; junk_days: LimitSetting; trash_days: LimitSetting };
@@ -344,6 +354,11 @@ export type ClusterNodeStatus = { address: string; certificate_expires: string |
 export type ClusterStatus = { auto_rebalance?: AutoRebalanceStatus | null; ca: ClusterCaStatus | null; copies: number; feature_level: number; feature_level_possible: number | null; few_copies: Array<MissingReplicas>; groups: Array<RaftGroupStatus>; heal_after_ms: number; healing: Array<string>; losing: Array<NodeLossImpact>; losing_zones?: Array<ZoneLossImpact>; nodes: Array<ClusterNodeStatus>; preferred_zone?: string | null; stuck: Array<BlockedReplicaMoves>; under_replicated: Array<string> };
 export type ConsoleSession = { grant: RoleGrant; name: string; node: string; operations: Array<string> };
 export type DamagedMessage = { account: string; mailbox: string; uid: number };
+export type Declaration = { site: DeclaredQuota } | { domain: DeclaredDomain } | { account: DeclaredAccount } | { alias: DeclaredAlias } | { rule: NewRule };
+export type DeclaredAccount = { address: Address; has_password?: boolean; name?: string | null; quota?: DeclaredQuota | null };
+export type DeclaredAlias = { address: Address; targets: Array<Address> };
+export type DeclaredDomain = { alias_of?: Domain | null; catch_all?: Address | null; name: Domain; quota?: DeclaredQuota | null; without_catch_all?: boolean; without_keys?: boolean };
+export type DeclaredQuota = { bytes?: LimitSetting | null; messages?: LimitSetting | null };
 export type DefaultQuotaInfo = { bytes: LimitSetting; domain: Domain | null; messages: LimitSetting };
 export type DelegationReply = { account_created: boolean; added: Array<Grant>; grants: Array<Grant>; removed: Array<Grant> };
 export type DeliveryState = "waiting" | "held" | "sending";
@@ -452,7 +467,7 @@ export type PerLimit_LimitInfo = { hold_bounces: LimitInfo; hold_recipients: Lim
 export type PerLimit_Nullable_LimitChange = { hold_bounces?: LimitChange | null; hold_recipients?: LimitChange | null; messages?: LimitChange | null; recipients?: LimitChange | null };
 export type PerLimit_Nullable_uint64 = { hold_bounces: number | null; hold_recipients: number | null; messages: number | null; recipients: number | null };
 export type PolicyState = "unchanged" | "changed" | "missing" | "restored";
-export type QueueAction = "hold" | "release" | "retry" | "delete" | "bounce";
+export type QueueAction = "hold" | "release" | "retry" | "delete" | "bounce" | "redirect";
 export type QueueAddressFilter = string;
 export type QueueCursor = string;
 export type QueueFilter = { from?: QueueAddressFilter | null; older_than_ms?: number | null; outbound?: boolean; reason?: HoldReason | null; redirected?: boolean | null; state?: DeliveryState | null; to?: QueueAddressFilter | null; user?: Address | null };
@@ -517,7 +532,7 @@ export type RuleConditions = { client: string | null; header: string | null; ori
 export type RuleConditionsInput = { client?: string | null; header?: string | null; origin?: RuleOrigin; recipient?: string | null; sender?: string | null };
 export type RuleInfo = { action: RuleAction; comment: string | null; conditions: RuleConditions; created: string; description: string; enforced: boolean; expired: boolean; expires: string | null; hits: number | null; id: string; last_hit: string | null; message: string | null; scope: RuleScope };
 export type RuleOrigin = "inbound" | "submitted" | "any";
-export type RuleReply = { change: RuleChange; rule: RuleInfo; warning: string | null } | { rules: Array<RuleInfo> } | { removed: Array<RuleInfo> } | { alias_refusal: string | null; destinations: Array<RuleTestDestination>; omitted: number; rejected_at_rcpt: boolean } | { alias: Address; changed: boolean; senders: Array<string> };
+export type RuleReply = { change: RuleChange; rule: RuleInfo; warning: string | null } | { rules: Array<RuleInfo> } | { removed: Array<RuleInfo> } | { alias_refusal: string | null; destinations: Array<RuleTestDestination>; omitted: number; rejected_at_rcpt: boolean } | { alias: Address; changed: boolean; senders: Array<string>; warning?: string | null };
 export type RuleScope = { account: Address | null; domain: Domain | null };
 export type RuleScopeInput = { account?: Address | null; domain?: Domain | null };
 export type RuleTestDestination = { action: RuleAction | null; address: Address; matches: Array<RuleTestMatch> };
@@ -529,7 +544,7 @@ export type ScrubStatus = { damage: Array<ReplicaDamage>; every_seconds: number;
 export type Secret = string;
 export type SenderBacklog = { held: number; jobs: number; oldest_age_ms: number; recipients: number; sender: Address | null; user: string | null };
 export type SendingReply = { changed: boolean; hold: HoldInfo | null; limits: PerLimit_LimitInfo; owner: ScriptOwner } | { omitted: number; owners: Array<OwnerLimits> } | { changed: boolean; hold: HoldInfo | null; user: Address } | { holds: Array<HoldInfo>; omitted: number } | { changed: boolean; relay: RelayInfo; warning?: string | null } | { omitted: number; relays: Array<RelayInfo> };
-export type ServerHealth = { not_ready_because: Array<string>; ready: boolean; usable: boolean };
+export type ServerHealth = { not_ready_because: Array<string>; not_synced_because?: Array<string> | null; ready: boolean; usable: boolean };
 export type ServerStatus = { account_sync?: AccountSyncStatus | null; backup?: BackupStatus | null; catch_ups?: Array<ReplicaCatchUp>; certificates: Array<CertificateInfo>; cluster: ClusterStatus | null; cluster_unreached: LocalClusterView | null; draining: boolean; failed_orders?: Array<FailedOrderInfo>; hostname: Domain; listeners: Array<ListenerInfo>; memory?: Array<NodeMemory>; migrations?: MigrationSummary | null; node: unknown; not_ready_because: Array<string>; pid: number; queue: QueueOverview | null; ready: boolean; refuses: Array<string>; reported_problems?: Array<Finding>; scrub?: ScrubStatus | null; upgrade?: UpgradeStatus | null; uptime_seconds: number; version: string };
 export type SessionDetail = { session: SessionInfo; stalls: Array<SessionStall> };
 export type SessionInfo = { backend?: string | null; command: string | null; ended: string | null; id: string; lasting_ms: number; leader: string | null; mailbox: string | null; node: string; peer: string; received_bytes: number; replayed: number; resumed: number; sent_bytes: number; service: string; shard: number | null; since: string; tls: boolean; user: string | null };
