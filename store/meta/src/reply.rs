@@ -49,7 +49,7 @@ pub enum MetaRefusal {
     #[error("{0} is not a local domain")]
     NoSuchDomain(Domain),
     /// The domain still has accounts or aliases.
-    #[error("{domain} still has {accounts} accounts and {aliases} aliases")]
+    #[error("{domain} still has {} and {}", counted(*.accounts, "account", "accounts"), counted(*.aliases, "alias", "aliases"))]
     DomainInUse {
         /// The domain.
         domain: Domain,
@@ -212,7 +212,7 @@ pub enum MetaRefusal {
     #[error("back end {0} already exists")]
     BackendExists(String),
     /// Accounts or domains still refer to the back end.
-    #[error("back end {name} is still the home of {accounts} accounts and {domains} domains")]
+    #[error("back end {name} is still the home of {} and {}", counted(*.accounts, "account", "accounts"), counted(*.domains, "domain", "domains"))]
     BackendInUse {
         /// Name of the back end.
         name: String,
@@ -255,4 +255,8 @@ fn listed<T: ToString>(names: &[T], count: u32) -> String {
         text.push_str(", …");
     }
     text
+}
+
+fn counted(count: u64, one: &str, many: &str) -> String {
+    format!("{count} {}", if count == 1 { one } else { many })
 }

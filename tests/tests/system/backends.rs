@@ -167,7 +167,7 @@ fn users_on_a_dovecot_backend_are_served_through_the_proxy() {
     wait_until(LONG, "the problem in the status", is_reported).unwrap();
     let (status, text) = run(&node, "backend remove old");
     assert!(
-        status == 1 && text.contains("1 accounts and 1 domains"),
+        status == 1 && text.contains("1 account and 1 domain"),
         "{text}"
     );
 }

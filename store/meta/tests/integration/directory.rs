@@ -839,7 +839,7 @@ fn a_domain_in_use_stays() {
     let remove = MetaCommand::RemoveDomain(domain("example.test"));
     assert_eq!(
         directory.refused(remove.clone()),
-        "example.test still has 1 accounts and 1 aliases"
+        "example.test still has 1 account and 1 alias"
     );
     directory.done(MetaCommand::RemoveAccount(address("one@example.test")));
     assert_eq!(

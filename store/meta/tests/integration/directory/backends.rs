@@ -195,7 +195,7 @@ fn a_back_end_is_removed_only_after_its_last_user() {
     assert!(
         directory
             .refused(remove.clone())
-            .ends_with("1 accounts and 1 domains")
+            .ends_with("1 account and 1 domain")
     );
     directory.done(MetaCommand::RemoveAccount(address("u@example.test")));
     directory.done(MetaCommand::RemoveDomain(domain("example.test")));

@@ -356,7 +356,7 @@ fn back_end_serves_alias_domains_and_follows_a_rename() {
     let found = directory.ask(login("eve@example.test"));
     assert_eq!(found, at_backend("eve@alias.test"));
     let in_use = directory.refused(MetaCommand::RemoveBackend("old".to_owned()));
-    assert!(in_use.ends_with("0 accounts and 1 domains"), "{in_use}");
+    assert!(in_use.ends_with("0 accounts and 1 domain"), "{in_use}");
 }
 
 #[test]
