@@ -1,6 +1,7 @@
 /** JMAP API client: method calls made in the same tick are batched into one request. */
 import { fetchAnswer, isSignedOut, isTransient, untilAnswered, whenUnanswered } from "./http.ts";
 import { postCalls } from "./post-calls.ts";
+import { fetchSession } from "./session.ts";
 import type { CoreCapability, Id, RefusalDetails, Session, SetError, Upload } from "./types.ts";
 
 export const MAIL = "urn:ietf:params:jmap:mail";
@@ -124,7 +125,7 @@ export class Connection {
 
   /** With a session cached from an earlier visit, this works while the server is unreachable. */
   static async open(earlier: Session | null): Promise<Connection> {
-    const answer: Promise<Session> = fetchAnswer("/jmap/session").then((response) => response.json());
+    const answer = fetchSession();
     // A sign-out in the meantime is reported through `isSignedOut`.
     answer.catch(() => {});
     const instead = earlier && whenUnanswered().then(() => earlier);

@@ -1,8 +1,9 @@
 /** The accounts that others share with the user (RFC 8620 §2). Each has its own store, which lives only in memory. */
 import { signal } from "@preact/signals";
 import { Connection, MAIL, MethodError, ownAccountId } from "../jmap/connection.ts";
-import { fetchAnswer, isSignedOut } from "../jmap/http.ts";
+import { isSignedOut } from "../jmap/http.ts";
 import { sessionState } from "../jmap/post-calls.ts";
+import { fetchSession } from "../jmap/session.ts";
 import type { Id, Session } from "../jmap/types.ts";
 import type { MailStore } from "./store.ts";
 
@@ -46,7 +47,7 @@ export class SharedAccounts {
   }
 
   private reload(): void {
-    const read = async () => this.take(await (await fetchAnswer("/jmap/session")).json());
+    const read = async () => this.take(await fetchSession());
     this.reloading = this.reloading.then(read).catch(() => {});
   }
 
