@@ -72,14 +72,13 @@ pub(super) fn judge(site: &SiteFacts, now: Timestamp) -> Vec<Finding> {
         _ if end.is_some_and(|end| end <= now) => notes.add(
             Severity::Broken,
             format!("The certificate expired {ends}: clients will not connect."),
-            "Renew it, then run `mailrook reload`.",
+            "Renew it: changed files are loaded automatically.",
         ),
         (Ok(()), Ok(())) => notes.good(format!("The certificate is trusted, and valid until {}.", ends.trim_start_matches("at "))),
         _ if end.is_some_and(|end| end <= now.saturating_add(before_end)) => notes.add(
             Severity::Warning,
             format!("The certificate expires {ends}, in {}, and has not been renewed.", days(end.unwrap_or(now).saturating_since(now))),
-            "Find out why renewal is not running. After renewing, run `mailrook reload` to load \
-             the new certificate.",
+            "Find out why renewal is not running. Changed files are loaded automatically.",
         ),
         (Ok(()), Err(_)) => notes.add(
             Severity::Warning,

@@ -18,9 +18,9 @@ pub fn log_expiring_certificates(expiries: &[CertificateExpiry]) {
         let (name, expires) = (&expiry.name, timestamp(expiry.expires));
         let at = expires.rfc3339();
         if expires <= now {
-            error!(target: CHECKED_ELSEWHERE, certificate = %name, expired = %at, "the certificate has expired and clients cannot connect: renew it, then run `mailrook reload`");
+            error!(target: CHECKED_ELSEWHERE, certificate = %name, expired = %at, "the certificate has expired and clients cannot connect: renew it");
         } else if expires <= now.saturating_add(renewed_before(lifetime(expiry))) {
-            warn!(certificate = %name, expires = %at, "the certificate expires soon and has not been renewed: renew it, then run `mailrook reload`");
+            warn!(certificate = %name, expires = %at, "the certificate expires soon and has not been renewed: renew it");
         }
     }
 }

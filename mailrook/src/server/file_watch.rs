@@ -14,7 +14,7 @@ use std::{
 
 use mailrook_admin_api::{Finding, Severity, Subsystem};
 use mailrook_config::Config;
-use mailrook_net::{TlsAcceptor, load_secret, loaded_secret_files};
+use mailrook_net::{CertificateFiles, Certificates, TlsAcceptor, load_secret, loaded_secret_files};
 use mailrook_types::Timestamp;
 use serde_json::Value;
 use tokio::{task::spawn_blocking, time::sleep};
@@ -27,6 +27,12 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Time for which a file may be invalid, as it is while it is replaced, before that is reported.
 const GRACE: Duration = Duration::from_secs(30);
+
+/// Time by which the clock of a certificate's issuer may be ahead of this machine's.
+const CLOCK_SKEW: Duration = Duration::from_secs(60);
+
+const VALIDITY_ADVICE: &str = "Check the file, and this machine's clock. It replaces the certificate \
+                               in use once it is valid, or at a reload or restart.";
 
 /// Problem of each file that cannot be used.
 type Failures = Vec<(PathBuf, Finding)>;
@@ -63,6 +69,12 @@ fn poll(config: &Config, tls: Option<&TlsAcceptor>) -> Failures {
     let mut failures = Vec::new();
     for files in config.certificate_files() {
         let tls = tls.filter(|_| !is_pipe(&files.chain) && !is_pipe(&files.key));
+        let now = Timestamp::now().since_epoch();
+        if let Some(found) = tls.and_then(|tls| validity_problem(tls, &files, now)) {
+            let finding = problem(Subsystem::Certificate, found).with_advice(VALIDITY_ADVICE);
+            failures.push((files.chain, finding));
+            continue;
+        }
         match tls.map(|tls| tls.refresh(&files)) {
             Some(Ok(true)) => info!(file = %files.chain.display(), "loaded a changed certificate"),
             Some(Err(error)) => {
@@ -92,6 +104,24 @@ fn poll(config: &Config, tls: Option<&TlsAcceptor>) -> Failures {
         }
     }
     failures
+}
+
+/// Describes a certificate file that is outside its validity period (RFC 5280 §4.1.2.5).
+fn validity_problem(tls: &TlsAcceptor, files: &CertificateFiles, now: Duration) -> Option<String> {
+    let certificates = Certificates::from_files(std::slice::from_ref(files)).ok()?;
+    let new = certificates.expiries().pop()?;
+    // The expiry of a certificate in use is reported separately.
+    let replaces_valid =
+        (tls.expiries().iter()).any(|old| old.name == new.name && old.expires > now);
+    let (state, time) = if new.valid_from > now + CLOCK_SKEW {
+        ("is not valid until", new.valid_from)
+    } else if new.expires <= now && replaces_valid {
+        ("expired at", new.expires)
+    } else {
+        return None;
+    };
+    let time = Timestamp::from_secs(i64::try_from(time.as_secs()).ok()?).rfc3339();
+    Some(format!("The certificate in {} {state} {time}.", new.name))
 }
 
 fn closed_pairs(config: &Config) -> ClosedPairs {
@@ -241,6 +271,27 @@ mod tests {
                 problems
             );
             assert_eq!(read_secret(&path).unwrap(), secret);
+        }
+    }
+
+    #[test]
+    fn certificate_is_loaded_only_within_its_validity_period() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = mount(folder.path(), "1");
+        let tls = crate::tls::acceptor(&config).unwrap().unwrap();
+        let (old, files) = (tls.chain(None), config.certificate_files());
+        for (year, words) in [(2001, "expired at 2002"), (2200, "not valid until 2200")] {
+            let mut parameters = rcgen::CertificateParams::new(["a.test".to_owned()]).unwrap();
+            parameters.not_before = rcgen::date_time_ymd(year, 1, 1);
+            parameters.not_after = rcgen::date_time_ymd(year + 1, 1, 1);
+            let key = rcgen::KeyPair::generate().unwrap();
+            fs::write(&files[0].chain, parameters.self_signed(&key).unwrap().pem()).unwrap();
+            fs::write(&files[0].key, key.serialize_pem()).unwrap();
+            assert!(poll(&config, Some(&tls))[0].1.found.contains(words));
+            assert_eq!(tls.chain(None), old);
+
+            let start = Certificates::from_files(&files).unwrap().expiries()[0].valid_from;
+            assert_eq!(validity_problem(&tls, &files[0], start - CLOCK_SKEW), None);
         }
     }
 }
