@@ -74,6 +74,7 @@ mod unfinished_list;
 
 pub use admin_listener::AdminListener;
 pub use admin_service::{AdminEntryPoint, StartupHost};
+pub use apply::unfinished_apply;
 pub use authenticator::{AdminAuthenticator, ConsoleSignOn};
 pub use auto_rebalance::{AUTO_REBALANCE_TICK, AutoRebalancer, fetch_auto_rebalance};
 pub use backup::BackupHost;

@@ -50,6 +50,21 @@ impl SiteFile {
         Ok(file)
     }
 
+    /// Describes contents that are valid, but probably unintended.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let name = &self.name;
+        if self.entries.is_empty() {
+            return vec![format!("{name} declares nothing")];
+        }
+        let padded = |entry: &Entry| {
+            let password = entry.password.as_ref()?.reveal();
+            let line = entry.line_of(Some("password_file"));
+            let text = "the password begins or ends with a space, which counts as part of it";
+            (password.trim() != password).then(|| format!("{name}, line {line}: {text}"))
+        };
+        self.entries.iter().filter_map(padded).collect()
+    }
+
     /// Returns the entry that a plan refers to.
     pub(super) fn entry(&self, index: usize) -> Result<&Entry, CliError> {
         let text = "the server's plan does not belong to this file";

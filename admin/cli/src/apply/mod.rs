@@ -59,6 +59,9 @@ struct Run<'a> {
 /// Runs the command.
 pub fn run(arguments: &Arguments, context: &Context) -> Result<(), CliError> {
     let file = SiteFile::read(&arguments.file)?;
+    for warning in file.warnings() {
+        context.output.warn(&warning);
+    }
     let mut run = Run {
         context,
         file: &file,
@@ -207,6 +210,7 @@ impl Run<'_> {
         self.context.output.print(&result, || {
             let count = counted(self.changes.len() as u64, "change", "changes");
             let summary = match (changed, self.dry_run) {
+                (false, _) if self.file.entries.is_empty() => "Nothing changed.".to_owned(),
                 (false, _) => "Nothing changed: the site matches the file.".to_owned(),
                 (true, true) => format!("Dry run: would make {count}."),
                 (true, false) => format!("Made {count}."),

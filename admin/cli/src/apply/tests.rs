@@ -67,3 +67,13 @@ fn problem_in_the_file_names_its_line() {
         .unwrap();
     assert!(error.to_string().contains("line 2"), "{error}");
 }
+
+#[test]
+fn empty_file_and_padded_password_draw_warnings() {
+    let warnings = |text: &str| read(text.as_bytes()).unwrap().warnings().concat();
+    let account = "[[account]]\naddress = 'a@a.test'\n";
+    assert_eq!(warnings(account), "");
+    assert!(warnings("# empty\n").ends_with("declares nothing"));
+    let padded = warnings(&format!("{account}password_file = 'alice.password'"));
+    assert!(padded.contains("line 3: the password begins"), "{padded}");
+}

@@ -50,6 +50,13 @@ impl Planner {
 
     fn add_account(&mut self, account: &DeclaredAccount) -> Result<(), Refusal> {
         let address = &account.address;
+        if self.draft.alias(address)?.is_some() {
+            let text = format!(
+                "{address} already exists as an alias: if the account was renamed, declare its new \
+                 address; otherwise run `mailrook alias remove {address}`"
+            );
+            return Err(text.into());
+        }
         let bytes = account.quota.and_then(|quota| quota.bytes?.to_stored());
         let messages = account.quota.and_then(|quota| quota.messages?.to_stored());
         self.execute(MetaCommand::AddAccount(NewAccount {

@@ -3,9 +3,9 @@
 //! An alias keeps a target after every step. Without one it would be deleted, along with its
 //! restriction of senders, and its mail would be rejected.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
-use mailrook_admin_api::{AdminRequest, DeclaredAlias};
+use mailrook_admin_api::{AdminRequest, ApplyProblem, Declaration, DeclaredAlias};
 use mailrook_store_api::meta::{ALIAS_TARGETS_MAX, MetaCommand, PolicySubject};
 use mailrook_types::Address;
 
@@ -72,6 +72,33 @@ impl Planner {
         let text = format!("remove {} from the alias {address}", joined(targets));
         let call = AdminRequest::alias_remove(address.clone(), targets.to_vec());
         self.add_step(text, &call.request)
+    }
+}
+
+/// Rewords the problems of aliases that lead to each other. The directory has seen none of them, so
+/// it reports their targets as missing.
+pub(super) fn explain_loops(problems: &mut [ApplyProblem], declarations: &[Declaration]) {
+    let mut targets: HashMap<Address, &[Address]> = HashMap::new();
+    let mut refused = Vec::new();
+    for problem in problems {
+        if let Declaration::Alias(alias) = &declarations[problem.declaration]
+            && problem.key.as_deref() == Some("targets")
+        {
+            targets.insert(alias.address.to_lowercase(), alias.targets.as_slice());
+            refused.push((alias.address.to_lowercase(), problem));
+        }
+    }
+    for (address, problem) in refused {
+        let (mut reached, mut pending) = (HashSet::<Address>::new(), vec![address.clone()]);
+        while let Some(next) = pending.pop() {
+            let direct = targets.get(&next).copied().unwrap_or_default();
+            let direct = direct.iter().map(Address::to_lowercase);
+            pending.extend(direct.filter(|target| reached.insert(target.clone())));
+        }
+        if reached.contains(&address) {
+            problem.message =
+                format!("the targets of {address} lead back to it: aliases must not form a loop");
+        }
     }
 }
 

@@ -13,10 +13,10 @@ mod rules;
 use std::collections::HashSet;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use mailrook_admin_api::{AdminReply, Declaration};
+use mailrook_admin_api::{AdminReply, Declaration, Finding, Severity, Subsystem};
 use mailrook_smtp_server::{mark_domains, unfinished_domains};
 use mailrook_store_api::{
-    DirectoryCalls,
+    AccountDirectory, DirectoryCalls,
     meta::{
         DirectoryContents, PolicyKind, PolicySelection, PolicySubject, SETTING_ABUSE,
         SETTING_POSTMASTER, meta_list, meta_query,
@@ -39,6 +39,21 @@ const POLICY_KINDS: [PolicyKind; 5] = [
 
 /// Number of concurrent directory lookups; concurrent reads share a read barrier.
 const LOOKUPS_AT_ONCE: usize = 64;
+
+/// Reports the domains whose unknown recipients are deferred until `mailrook apply` completes.
+pub async fn unfinished_apply(directory: &dyn AccountDirectory) -> Option<Finding> {
+    let domains = unfinished_domains(directory).await.ok()?;
+    let first = domains.first()?;
+    let names = Vec::from_iter(domains.iter().map(Domain::to_string)).join(", ");
+    let found = format!(
+        "`mailrook apply` is still running, or was interrupted, so unknown recipients are deferred \
+         in {names}."
+    );
+    let advice = "If it was interrupted, run it again with a file that declares these domains. \
+                  Otherwise the deferral ends after five days.";
+    let finding = Finding::new(Severity::Warning, "domain", first, found).with_advice(advice);
+    Some(finding.in_subsystem(Subsystem::Configuration))
+}
 
 impl RequestHandler {
     pub(super) async fn plan_apply(&self, declarations: Vec<Declaration>) -> AdminResult {

@@ -16,6 +16,7 @@ use mailrook_store_api::{
 };
 use mailrook_types::Domain;
 
+use super::aliases::explain_loops;
 use crate::AdminError;
 
 /// Draft of the directory, and the steps that led to it.
@@ -87,7 +88,7 @@ impl Planner {
         loop {
             let planned = self.steps.len();
             let attempt = |at: usize| self.attempt(at, &declarations[at]).err();
-            let problems = Vec::from_iter(pending.into_iter().filter_map(attempt));
+            let mut problems = Vec::from_iter(pending.into_iter().filter_map(attempt));
             if problems.is_empty() {
                 return ApplyPlan {
                     steps: self.steps,
@@ -96,6 +97,7 @@ impl Planner {
             }
             let is_stalled = self.steps.len() == planned;
             if is_stalled && self.plans_catch_alls {
+                explain_loops(&mut problems, declarations);
                 return ApplyPlan {
                     problems,
                     ..ApplyPlan::default()

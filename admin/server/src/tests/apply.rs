@@ -107,6 +107,8 @@ async fn new_domain_stays_unfinished_after_an_interruption() {
         server.client.send(call).await.unwrap();
         let next = plan(&server, &declared).await;
         assert_eq!(next.unfinished_domains.len(), usize::from(unfinished));
+        let problem = crate::unfinished_apply(&*server.handler.directory).await;
+        assert_eq!(problem.is_some(), unfinished);
     }
 }
 
@@ -195,4 +197,20 @@ async fn concurrent_plans_create_one_set_of_dkim_keys() {
         .ask(json!({"command": "dkim-list", "domain": "a.test"}))
         .await;
     assert_eq!(listed["dkim_keys"].as_array().unwrap().len(), 2);
+}
+
+#[tokio::test]
+async fn conflict_with_an_alias_names_its_cause() {
+    let declared = [
+        account("team", 1),
+        alias("x", json!(["Y@a.test"])),
+        alias("y", json!(["ann@a.test", "x@a.test"])),
+        alias("z", json!(["nobody@a.test"])),
+    ];
+    let problems = plan(&site().await, &declared).await.problems;
+    let causes = ["as an alias", "a loop", "a loop", "nobody@a.test"];
+    assert_eq!(problems.len(), causes.len());
+    for (problem, cause) in problems.iter().zip(causes) {
+        assert!(problem.message.contains(cause), "{problem:?}");
+    }
 }
