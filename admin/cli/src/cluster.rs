@@ -288,7 +288,11 @@ pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), Cli
         }
         ClusterCommand::RotateCa => {
             let said = "CA rotation has started; `mailrook status` shows its progress.";
-            done(context, &AdminRequest::ClusterRotateCa, said.to_owned())
+            done(
+                context,
+                &AdminRequest::ClusterRotateCa,
+                format!("{said}\n{SECRET_REVOKED}"),
+            )
         }
         ClusterCommand::RewindTime => {
             let (note, reply) = context.send_with_reply(AdminRequest::cluster_rewind_time())?;
@@ -352,7 +356,7 @@ pub fn run_node(command: NodeCommand, context: &Context) -> Result<(), CliError>
             }
             let said = format!(
                 "Removed {name} from the cluster. Its replicas are rebuilt as soon as another node \
-                 can take them: see `mailrook status`."
+                 can take them: see `mailrook status`.\n{SECRET_REVOKED}"
             );
             done(context, &AdminRequest::NodeReplace { name, force }, said)
         }
@@ -362,11 +366,14 @@ pub fn run_node(command: NodeCommand, context: &Context) -> Result<(), CliError>
                     "Permanently remove {name} from the cluster? Its data directory cannot be reused."
                 ))?;
             }
-            let said = format!("Removed {name} from the cluster.");
+            let said = format!("Removed {name} from the cluster.\n{SECRET_REVOKED}");
             done(context, &AdminRequest::NodeRemove { name }, said)
         }
     }
 }
+
+const SECRET_REVOKED: &str = "If the nodes use cluster.secret_file, that secret is now revoked: run \
+                              `mailrook cluster secret --renew`, and copy the file to all nodes.";
 
 fn done(context: &Context, request: &AdminRequest, said: String) -> Result<(), CliError> {
     let reply = context.ask(request)?;

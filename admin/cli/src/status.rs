@@ -63,8 +63,8 @@ struct StatusReport<'a> {
 /// Refresh interval of `--watch`.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 
-/// Maximum displayed length of a finding, which is a sentence or two.
-const FOUND_CHARS_MAX: usize = 500;
+/// Maximum displayed length of a finding, which may have a cause and a remedy for each node.
+const FOUND_CHARS_MAX: usize = 2_000;
 
 /// Shows the server status.
 pub fn run(arguments: &StatusArguments, context: &Context) -> Result<(), CliError> {

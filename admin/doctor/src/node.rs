@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use mailrook_admin_api::{
     BackupStatus, CertificateInfo, ClusterStatus, FailedOrderInfo, Finding, LocalClusterView,
-    ServerStatus, Severity, Subsystem, list_shards,
+    PeerNodeStatus, ServerStatus, Severity, Subsystem, list_shards,
 };
 use mailrook_types::ShardId;
 
@@ -36,6 +36,18 @@ pub fn problems(status: &ServerStatus) -> Vec<Finding> {
 /// Checks every subsystem of the node and of its cluster.
 pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
     let mut notes = FindingsBuilder::new("node", &status.hostname);
+    let mut peers = status.cluster_unreached.iter().flat_map(|view| &view.nodes);
+    if peers.any(reports_removal) {
+        notes.subsystem(Subsystem::Replica, |notes| {
+            notes.add(
+                Severity::Broken,
+                "This node was removed from the cluster and cannot rejoin with its data.",
+                "Stop it. With an empty data directory, it can join as a new node.",
+            );
+        });
+        // Its other problems are consequences, and their advice would mislead.
+        return notes.into_findings();
+    }
     notes.subsystem(Subsystem::Server, |notes| {
         for why in &status.not_ready_because {
             notes.add(
@@ -95,6 +107,19 @@ pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
     [notes.into_findings(), status.reported_problems.clone()].concat()
 }
 
+/// True if the peer rejects this node as removed.
+fn reports_removal(peer: &PeerNodeStatus) -> bool {
+    let cause = peer.trouble.as_deref().unwrap_or_default();
+    cause.contains("rejected by the peer") && cause.contains("was removed from the cluster")
+}
+
+/// True if the peer responds with a certificate that is not from the cluster's CA, as an empty node
+/// does.
+fn lacks_credentials(peer: &PeerNodeStatus) -> bool {
+    let cause = peer.trouble.as_deref().unwrap_or_default();
+    cause.contains("UnknownIssuer")
+}
+
 fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
     if let Some(old) = &view.old_copies {
         let found = format!(
@@ -111,7 +136,8 @@ fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
         "Make sure that a majority of the nodes are running and can reach each other. If they are, \
          the quorum may be too slow to respond: repair any node that is degraded or has stalled.",
     );
-    if !view.nodes.is_empty() && view.nodes.iter().all(|node| node.link != "up") {
+    let is_absent = |node: &PeerNodeStatus| node.link != "up" && !lacks_credentials(node);
+    if !view.nodes.is_empty() && view.nodes.iter().all(is_absent) {
         notes.add(
             Severity::Broken,
             "No other node can be reached.",
@@ -119,6 +145,20 @@ fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
         );
     }
     for node in view.nodes.iter().filter(|node| node.link != "up") {
+        if lacks_credentials(node) {
+            let PeerNodeStatus { name, address, .. } = node;
+            notes.add(
+                Severity::Broken,
+                format!(
+                    "The node {name} responds at {address} with a certificate from an unknown CA: \
+                     its data directory may be empty."
+                ),
+                "Check with `mailrook status` on that node, and mount its disk if that is missing. \
+                 Empty nodes cannot rejoin without a quorum: if most nodes have lost their data, \
+                 use `mailrook cluster recover` as in docs/guides/cluster/repair.md.",
+            );
+            continue;
+        }
         notes.add(
             Severity::Broken,
             format!(
@@ -145,7 +185,7 @@ fn judge_expiry(notes: &mut FindingsBuilder, certificate: &CertificateInfo) {
         ),
         Ok(_) => return,
     };
-    let advice = "Renew it, then run `mailrook reload`.";
+    let advice = "Renew it: changed files are loaded automatically.";
     notes.add(severity, found, advice);
 }
 
@@ -566,5 +606,28 @@ mod tests {
         (cluster.nodes, cluster.under_replicated) = (Vec::new(), Vec::new());
         status.cluster = Some(cluster);
         assert_eq!(judge(&status).len(), 1);
+    }
+
+    fn problems_with_link(trouble: &str) -> Vec<Finding> {
+        let node = json!({"id": 2, "name": "n2", "address": "n2:7424", "link": "down", "trouble": trouble});
+        let view = json!({"error": "no leader", "copies": [], "nodes": [node]});
+        let mut status = status();
+        status.cluster_unreached = serde_json::from_value(view).unwrap();
+        problems(&status)
+    }
+
+    #[test]
+    fn survivor_among_empty_nodes_is_advised_to_recover() {
+        let found = problems_with_link("invalid peer certificate: UnknownIssuer");
+        let text = format!("{found:?}");
+        assert!(text.contains("may be empty") && text.contains("cluster recover"));
+        assert!(!text.contains("`seeds`") && !text.contains("check the network"));
+    }
+
+    #[test]
+    fn removed_node_reports_only_its_removal() {
+        let found = problems_with_link("rejected by the peer: n1 was removed from the cluster");
+        assert_eq!(found.len(), 1);
+        assert!(found[0].found.starts_with("This node was removed"));
     }
 }

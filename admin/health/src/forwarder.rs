@@ -1,4 +1,4 @@
-//! Warning about a forwarder that hides the addresses of the clients of port 25.
+//! Warnings about forwarders that hide the addresses of clients, on port 25 or over HTTP.
 
 use std::{
     fs::File,
@@ -31,6 +31,20 @@ pub fn forwarder_problem(config: &Config, suspects: &[IpAddr]) -> Option<Finding
                   [[smtp_client]]. The warning ends after a restart, or a day without such mail.";
     let finding = Finding::new(Severity::Warning, "node", &config.hostname, found);
     Some(finding.with_advice(advice).in_subsystem(Subsystem::Filter))
+}
+
+/// Reports a listed reverse proxy that does not name its clients.
+pub fn reverse_proxy_problem(config: &Config, proxy: &str) -> Finding {
+    let found = format!(
+        "The reverse proxy at {proxy} sends requests without X-Forwarded-For, so its clients share \
+         one address in login delays, limits and logs."
+    );
+    let advice = "Make it set that header and preserve Host: see \
+                  docs/guides/operations/reverse-proxy.md. The warning ends ten minutes later.";
+    let finding = Finding::new(Severity::Warning, "node", &config.hostname, found);
+    finding
+        .with_advice(advice)
+        .in_subsystem(Subsystem::Configuration)
 }
 
 /// Returns this host's default gateways; in a container, the addresses of the bridge.

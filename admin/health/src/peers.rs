@@ -42,6 +42,9 @@ pub struct HealthReport {
     /// address tried.
     #[serde(default)]
     unreached: BTreeMap<String, String>,
+    /// Fingerprint of the reporting node's cluster secret, if it has one.
+    #[serde(default)]
+    pub secret_fingerprint: Option<String>,
 }
 
 impl HealthReport {
@@ -53,6 +56,7 @@ impl HealthReport {
             memory: local.memory.first().cloned(),
             settings: settings::digests(config),
             unreached: BTreeMap::new(),
+            secret_fingerprint: None,
         }
     }
 
@@ -158,9 +162,32 @@ pub fn merge_reports(
     }
     let reports = others.iter().map(|(name, report)| (name.as_str(), report));
     let reports = reports.chain([(own_name, own)]);
+    merged.extend(differing_secrets(&reports.clone().collect()));
     let settings = reports.map(|(name, report)| (name, &report.settings));
     merged.extend(settings::differences(&settings.collect()));
     merged
+}
+
+/// Reports the groups of nodes that share a cluster secret, if there are several.
+fn differing_secrets(reports: &BTreeMap<&str, &HealthReport>) -> Option<Finding> {
+    let mut holders: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (name, report) in reports {
+        if let Some(fingerprint) = report.secret_fingerprint.as_deref() {
+            holders.entry(fingerprint).or_default().push(*name);
+        }
+    }
+    let mut groups = Vec::from_iter(holders.values().map(|names| names.join(", ")));
+    groups.sort();
+    let second = groups.get(1)?;
+    let found = format!(
+        "The cluster secret differs: one is on {}.",
+        groups.join("; another on ")
+    );
+    let finding = Finding::new(Severity::Warning, "node", second, found).with_advice(
+        "Copy the same cluster.secret_file to all nodes, or one that loses its disk may be unable \
+         to rejoin. No restart is needed.",
+    );
+    Some(finding.in_subsystem(Subsystem::Configuration))
 }
 
 /// Reports the nodes that respond to this node, but cannot connect to it.
@@ -305,6 +332,21 @@ mod tests {
         assert!(
             found[1].contains("n3 differs in rewrite from that of n1, n2"),
             "{found:?}"
+        );
+    }
+
+    #[test]
+    fn nodes_with_different_cluster_secrets_are_named() {
+        let with = |secret: Option<&str>| HealthReport {
+            secret_fingerprint: secret.map(str::to_owned),
+            ..HealthReport::default()
+        };
+        let others = [("n2", Some("a")), ("n3", Some("a")), ("n4", None)]
+            .map(|(name, secret)| (name.to_owned(), with(secret)));
+        assert_eq!(merge_reports("n1", &with(Some("a")), &others), []);
+        assert_eq!(
+            merge_reports("n1", &with(Some("b")), &others)[0].found,
+            "The cluster secret differs: one is on n1; another on n2, n3."
         );
     }
 }

@@ -53,7 +53,8 @@ pub enum ClusterCommand {
          machine, run the command for the shards without a quorum. Start its server first, then \
          the others. They\n   move their replicas of these shards to quarantine/ in the data \
          directory and rebuild them.\n4. Run `mailrook node replace NAME` for each lost node, and \
-         add new nodes.\n\nThe server must be stopped. Start the recovered node first: two old \
+         add new nodes. With cluster.secret_file, just start\n   the lost nodes with empty data \
+         directories instead.\n\nThe server must be stopped. Start the recovered node first: two old \
          nodes that restart without it still form a quorum\nof three, and would serve stale data \
          until they reach it.\nNew UIDs and MODSEQs skip far ahead, so that values assigned in \
          the lost entries are not reused."

@@ -261,11 +261,17 @@ impl<'c> RecoverySession<'c> {
         let numbers: Vec<u32> = shards.iter().map(|shard| shard.0).collect();
         let recovered = self.copies.iter().filter(|of| shards.contains(&of.shard));
         let advice = RecoveryAdvice::find(&Vec::from_iter(recovered), self.context);
+        let next = if config.cluster.secret_file.is_some() {
+            "Then start the lost nodes with empty data directories: they rejoin by the cluster \
+             secret.\nOnly for a node that will not return: mailrook node replace NAME"
+        } else {
+            "Then, for each lost node: mailrook node replace NAME"
+        };
         output.print(&json!({ "recovered": numbers, "backup": advice }), || {
             let shards: Vec<String> = shards.iter().copied().map(shard_name).collect();
             format!(
                 "{name} now holds the only replica of: {}. Start it before any other node: \
-                 {start}\nThen, for each lost node: mailrook node replace NAME{}",
+                 {start}\n{next}{}",
                 shards.join(", "),
                 advice
                     .as_ref()

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 
 use mailrook_admin_cluster::{ErasureService, FaultsRequest, LocalNode, NodeFaults};
 use mailrook_control::{PeerCallError, PeerService, PeerServices};
-use mailrook_health::{HealthReport, HealthRequest};
+use mailrook_health::HealthRequest;
 
 use super::{outgoing::SenderRequest, running_server::RunningServer};
 
@@ -34,7 +34,7 @@ pub fn services(running: &Arc<RunningServer>, local: &LocalNode) -> PeerServices
         async move {
             let server = server?;
             let status = server.refreshed_local_status().await;
-            let report = HealthReport::of(&status, &server.config.read());
+            let report = server.health_report(&status);
             Ok(report.with_unreached(server.local_node().as_ref()))
         }
     });

@@ -138,13 +138,29 @@ fn agreeing_founders<'a>(
     for seen in founders {
         match check_founder(own, seen, &states) {
             Ok(state) => states.push(state),
-            Err(cause) => obstacles.push(format!("founder {}: {cause}", seen.address)),
+            Err(cause) => obstacles.push((seen.address.clone(), cause)),
         }
     }
     if !obstacles.is_empty() {
-        return Err(obstacles.join("; "));
+        return Err(list_causes("founder", obstacles));
     }
     Ok(states)
+}
+
+/// Formats pairs of an address and a cause, with each cause once: `members a, b: cause`.
+pub(crate) fn list_causes(role: &str, causes: Vec<(String, String)>) -> String {
+    let mut groups: Vec<(Vec<String>, String)> = Vec::new();
+    for (address, cause) in causes {
+        match groups.iter().position(|(_, known)| *known == cause) {
+            Some(at) => groups[at].0.push(address),
+            None => groups.push((vec![address], cause)),
+        }
+    }
+    let clauses = groups.iter().map(|(addresses, cause)| {
+        let plural = if addresses.len() == 1 { "" } else { "s" };
+        format!("{role}{plural} {}: {cause}", addresses.join(", "))
+    });
+    Vec::from_iter(clauses).join("; ")
 }
 
 fn check_founder<'a>(

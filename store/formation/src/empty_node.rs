@@ -23,7 +23,7 @@ use tokio::{
 
 use crate::{
     FormationError, NodeSetup, WaitObserver, commitment,
-    decision::{EmptyState, FoundingId, MachineState, Observation, Step, decide},
+    decision::{EmptyState, FoundingId, MachineState, Observation, Step, decide, list_causes},
     protocol::{Request, Response, VerifiedRequest, call, failed},
     secret::ClusterSecret,
 };
@@ -76,7 +76,8 @@ impl NodeSetup {
     fn veto(&self) -> Option<String> {
         if !self.may_create {
             return Some(
-                "store.create = false forbids founding a cluster: is its disk mounted?".to_owned(),
+                "store.create = false forbids founding a cluster: check that its disk is mounted"
+                    .to_owned(),
             );
         }
         if self.member.front.is_some() {
@@ -165,9 +166,9 @@ impl EmptyNode {
                 Ok(Response::State(_)) => failed("it is no longer a member"),
                 Err(cause) => cause,
             };
-            refusals.push(format!("member {address}: {cause}"));
+            refusals.push((address, cause.to_string()));
         }
-        Err(FormationError::Refused(refusals.join("; ")))
+        Err(FormationError::Refused(list_causes("member", refusals)))
     }
 
     async fn join(

@@ -23,7 +23,7 @@ mod setup;
 mod tests;
 
 pub use error::FormationError;
-pub use secret::{check_secret_file, generate_secret};
+pub use secret::{check_secret_file, generate_secret, secret_fingerprint};
 pub use service::{FaultSource, FormationService, RunningMember};
 pub use setup::{NodeSetup, SetupOutcome};
 

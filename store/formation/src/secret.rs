@@ -27,6 +27,11 @@ pub fn check_secret_file(path: &Path) -> Result<(), FormationError> {
     ClusterSecret::read(path).map(drop)
 }
 
+/// Identifies the secret in a file without revealing it; `None` if the file is unusable.
+pub fn secret_fingerprint(path: &Path) -> Option<String> {
+    Some(hex::encode(ClusterSecret::read(path).ok()?.fingerprint()))
+}
+
 /// Author of a proof. It is part of the proof, so that a request cannot be echoed as a response.
 #[derive(Clone, Copy)]
 pub(crate) enum Sender {

@@ -24,7 +24,7 @@ use mailrook_net::{
 use tokio::{io::AsyncWriteExt, time::timeout};
 
 use crate::{
-    ClientAddress,
+    ClientAddress, PROXY_WATCH,
     request_connection::{RequestConnection, UpgradedConnection},
 };
 
@@ -161,6 +161,7 @@ fn forward(
     mut request: Request<Incoming>,
 ) -> BoxFuture<'static, Result<Response, Infallible>> {
     let client = proxy.client(request.headers());
+    PROXY_WATCH.observe(client.ip(), request.headers());
     request.extensions_mut().insert(ClientAddress(client.ip()));
     let response = site.call(request).boxed();
     Box::pin(proxy.serve(client, move |permit| {

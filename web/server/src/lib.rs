@@ -33,6 +33,7 @@ mod mta_sts;
 mod oauth;
 mod plain_http;
 mod probes;
+mod proxy_watch;
 mod request_connection;
 mod routes;
 mod site;
@@ -54,6 +55,7 @@ pub use jmap::{
 pub use oauth::{BearerTokenMetadata, with_oauth};
 pub use plain_http::{ChallengeAnswers, plain_http_router};
 pub use probes::{HealthSource, Readiness, serve_probes};
+pub use proxy_watch::{PROXY_WATCH, ProxyWatch};
 pub use routes::router;
 pub use site::{Site, SiteUnavailable};
 pub use unsubscribe::unsubscribe_router;

@@ -7,7 +7,8 @@ use mailrook_health::{
     LoginSettings, catch_ups, certificate_infos, cluster_secret_problem, default_gateways,
     failed_orders, failing_catch_up, foreign_cluster_problems, forwarder_problem, garbage_problems,
     job_problem, latency_problem, link_problems, logged_error_problem, memory_problems,
-    missing_ldap_users, node_memory, refused_ldap_users, repair_problem, stalled_maintenance,
+    missing_ldap_users, node_memory, refused_ldap_users, repair_problem, reverse_proxy_problem,
+    stalled_maintenance,
 };
 use mailrook_hooks::HookStatus;
 use mailrook_sender::{BackendTransport, PausedProvider, RelayDenial};
@@ -15,6 +16,7 @@ use mailrook_sendmail::SpoolHealth;
 use mailrook_sieve_delivery::SharedScriptFailure;
 use mailrook_supervisor::job_statuses;
 use mailrook_types::Domain;
+use mailrook_web::PROXY_WATCH;
 
 use crate::{
     logging, process,
@@ -111,9 +113,18 @@ impl RunningServer {
                 .take(PAUSES_REPORTED_MAX)
                 .map(|provider| throttled(host, &provider)),
         );
+        if self.traffic_shaper.is_some() {
+            let config = self.config.read();
+            problems.extend(mailrook_doctor::missing_source_addresses(
+                host,
+                &config.outgoing,
+            ));
+        }
         let front = self.acceptors.front();
         let suspects = front.forwarders().suspects(&default_gateways());
         problems.extend(forwarder_problem(&self.config.read(), &suspects));
+        let proxy = PROXY_WATCH.suspect();
+        problems.extend(proxy.map(|proxy| reverse_proxy_problem(&self.config.read(), &proxy)));
         problems.extend(
             self.spf_standby
                 .as_ref()

@@ -15,8 +15,9 @@ use mailrook_admin_api::ServerStatus;
 use mailrook_admin_cluster::refused_mail;
 use mailrook_admin_server::{
     ServerHost, expiring_hold_problems, quarantine_problem, queue_status, sending_problems,
-    unfinished_renames, unfinished_restores,
+    unfinished_apply, unfinished_renames, unfinished_restores,
 };
+use mailrook_formation::secret_fingerprint;
 use mailrook_health::{HealthReport, fetch_reports, merge_reports};
 use mailrook_migrate_service::fetch_summary;
 use mailrook_web::HealthSource;
@@ -48,7 +49,7 @@ impl RunningServer {
             Duration::ZERO => LATE_AFTER,
             configured => configured,
         };
-        let own = HealthReport::of(&status, &self.config.read());
+        let own = self.health_report(&status);
         let (queue, cluster, backup, unfinished, migrations, sync, upgrade, reports) = futures::join!(
             async {
                 let cache = &self.health_metrics.queue;
@@ -70,12 +71,13 @@ impl RunningServer {
             self.backups.status(freshness == Freshness::Cached),
             async {
                 let client = &store.as_ref()?.looking;
-                let (restores, renames, holds, expiring, quarantine) = futures::join!(
+                let (restores, renames, holds, expiring, quarantine, apply) = futures::join!(
                     unfinished_restores(client),
                     unfinished_renames(client),
                     sending_problems(client),
                     expiring_hold_problems(client),
                     quarantine_problem(client),
+                    unfinished_apply(client),
                 );
                 Some(
                     [
@@ -84,6 +86,7 @@ impl RunningServer {
                         holds,
                         expiring,
                         Vec::from_iter(quarantine),
+                        Vec::from_iter(apply),
                     ]
                     .concat(),
                 )
@@ -122,6 +125,14 @@ impl RunningServer {
             self.add_attachment_usage(&mut status).await;
         }
         status
+    }
+
+    /// Builds the report that is compared with those of the other nodes.
+    pub(super) fn health_report(&self, local: &ServerStatus) -> HealthReport {
+        let mut report = HealthReport::of(local, &self.config.read());
+        let secret_file = self.config.read().cluster.secret_file.clone();
+        report.secret_fingerprint = secret_file.as_deref().and_then(secret_fingerprint);
+        report
     }
 
     async fn add_attachment_usage(&self, status: &mut ServerStatus) {

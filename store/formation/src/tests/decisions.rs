@@ -95,3 +95,11 @@ fn commitment_is_read_back_until_it_is_withdrawn() {
         assert_eq!(commitment::load(&folder).unwrap(), founding);
     }
 }
+
+#[test]
+fn shared_reason_to_wait_is_given_once() {
+    assert_eq!(
+        step(&committed(1), &[None, seen(committed(1)), None]),
+        Step::Wait("founders 0, 2: no response".to_owned())
+    );
+}
