@@ -60,6 +60,7 @@ pub use node::{CLOCK_OFF_MS, SEEDS_ADVICE, clock_off, problems};
 pub use old_copies::old_copy_advice;
 pub use published_records::check_records;
 pub use rolling_update::{check_safe_to_stop, check_synced};
+pub use route_sources::missing_source_addresses;
 pub use site::SiteFacts;
 pub use smtp_clients::{unsigned_authors, withheld_signature};
 pub use spam_filter::BayesTraining;

@@ -1,7 +1,12 @@
 //! Source addresses of `[[outgoing.route]]`, and the mail that uses them.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{
+    collections::BTreeSet,
+    io::ErrorKind,
+    net::{IpAddr, UdpSocket},
+};
 
+use mailrook_admin_api::{Finding, Severity, Subsystem};
 use mailrook_config::{MailRouteDomain, MailRouteSender, OutgoingConfig};
 use mailrook_net::is_public_address;
 use mailrook_types::Domain;
@@ -46,6 +51,32 @@ pub(super) fn find(outgoing: &OutgoingConfig) -> Vec<RouteSource> {
     sources
 }
 
+/// Reports the configured source addresses that this machine does not have.
+pub fn missing_source_addresses(host: &Domain, outgoing: &OutgoingConfig) -> Vec<Finding> {
+    let of_routes = outgoing
+        .route
+        .iter()
+        .flat_map(|route| &route.shaping.source_addresses);
+    let mut addresses: BTreeSet<IpAddr> = of_routes
+        .chain(&outgoing.source_addresses)
+        .copied()
+        .collect();
+    addresses.retain(|address| {
+        UdpSocket::bind((*address, 0_u16))
+            .is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
+    });
+    let describe = |address: IpAddr| {
+        let found = format!(
+            "{host} does not have the source address {address}, so mail that needs it is deferred."
+        );
+        let advice = "Add the address to a network interface, or correct source_addresses in \
+                      [outgoing] or [[outgoing.route]]. Behind NAT, use the private address.";
+        let finding = Finding::new(Severity::Warning, "node", host, found);
+        finding.with_advice(advice).in_subsystem(Subsystem::Queue)
+    };
+    addresses.into_iter().map(describe).collect()
+}
+
 impl SiteFacts {
     /// Lists the addresses that MX hosts see on the mail of a domain, or on any mail.
     pub(super) fn outbound_addresses(&self, domain: Option<&Domain>) -> BTreeSet<IpAddr> {
@@ -82,6 +113,19 @@ mod tests {
         host_names, spf,
         testing::{Test, txt},
     };
+
+    #[test]
+    fn source_address_that_the_machine_lacks_is_reported() {
+        let text = "hostname = 'm.test'\n[[tls.certificate]]\nchain = 'a'\nkey = 'b'\n\
+            [outgoing]\nsource_addresses = ['127.0.0.1']\n\
+            [[outgoing.route]]\nsender = 'a.test'\nsource_addresses = ['203.0.113.9']";
+        let config = Config::parse(text, Path::new("/etc/m.toml")).unwrap();
+        let found = missing_source_addresses(&config.hostname, &config.outgoing);
+        assert!(
+            found.len() == 1 && found[0].found.contains("203.0.113.9"),
+            "{found:?}"
+        );
+    }
 
     #[tokio::test]
     async fn source_address_of_a_route_needs_ptr_and_its_senders_spf() {

@@ -8,7 +8,7 @@ use std::{
 };
 
 use mailrook_admin_api::Finding;
-use mailrook_config::{Config, SpamFilterConfig};
+use mailrook_config::{Config, SmtpClientConfig, SpamFilterConfig};
 use mailrook_dns::{
     DnsName, Resolve,
     resolve::{LookupError, QueryType, open_resolver},
@@ -53,6 +53,8 @@ pub struct SiteFacts {
     pub reports_from: Option<Domain>,
     /// Settings of the built-in spam filter, if this node runs it.
     pub spam_filter: Option<SpamFilterConfig>,
+    /// Entries of `[[smtp_client]]`.
+    pub clients: Vec<SmtpClientConfig>,
     /// Findings on the configured SMTP clients.
     pub client_findings: Vec<Finding>,
     /// DNS resolver.
@@ -182,6 +184,7 @@ impl SiteFacts {
             smart_host: config.outgoing.smart_host().map(ToString::to_string),
             reports_from: config.reports.from.as_ref().map(|from| from.domain.clone()),
             spam_filter: spam_filter::in_use(config),
+            clients: config.smtp_client.clone(),
             client_findings: smtp_clients::judge(config),
             hostname,
             chain,

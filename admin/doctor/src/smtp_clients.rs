@@ -64,6 +64,13 @@ pub(super) fn judge(config: &Config) -> Vec<Finding> {
             );
         }
     }
+    for found in config.shadowed_clients() {
+        notes.add(
+            Severity::Warning,
+            format!("{found}."),
+            "Put the narrower `[[smtp_client]]` first.",
+        );
+    }
     notes.into_findings()
 }
 
@@ -144,6 +151,21 @@ mod tests {
                 .found
                 .contains("a.test, b.test")
         );
+    }
+
+    #[test]
+    fn entry_behind_a_wider_one_is_named() {
+        let entry = |keys: &str| {
+            format!("[[smtp_client]]\npreset = 'device'\nsenders = ['@a.test']\n{keys}\n")
+        };
+        for (wide, narrow) in [
+            ("networks = ['10.0.0.0/24']", "networks = ['10.0.0.7']"),
+            ("logins = ['@a.test']", "logins = ['shop@a.test']"),
+        ] {
+            assert!(findings(&[narrow, wide].map(entry).concat()).is_empty());
+            let found = findings(&[wide, narrow].map(entry).concat());
+            assert!(found[0].found.contains("never applies"), "{found:?}");
+        }
     }
 
     #[test]

@@ -56,6 +56,7 @@ impl Test {
             smart_host: None,
             reports_from: None,
             spam_filter: None,
+            clients: Vec::new(),
             client_findings: Vec::new(),
             chain: vec![leaf],
             is_chain_unknown: false,

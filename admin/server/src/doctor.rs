@@ -1,5 +1,7 @@
 //! Handler for `mailrook doctor` requests.
 
+mod smtp_clients;
+
 use std::net::SocketAddr;
 
 use mailrook_admin_api::{AdminReply, Finding, Severity};
@@ -99,6 +101,9 @@ impl RequestHandler {
                     if examined.authors == AuthorPolicyConfig::Any {
                         findings.extend(self.examine_authors().await?);
                     }
+                    findings.extend(
+                        smtp_clients::examine(&*self.directory, &examined.site.clients).await,
+                    );
                     let quotas = super::quota_summary(&*self.tables).await;
                     findings.extend(quotas.and_then(|quotas| quotas.finding(hostname)));
                     findings.extend(self.local_mail(hostname, examined.local_mail_to).await?);

@@ -42,6 +42,9 @@ pub fn warnings(config: &Config) -> Vec<String> {
         doubts.push(text.to_owned());
     }
     doubts.extend(trusted_strangers(config));
+    for found in config.shadowed_clients() {
+        doubts.push(format!("{found}; put the narrower [[smtp_client]] first"));
+    }
     let memory = config.memory_warning();
     doubts.extend(memory.map(|(found, remedy)| format!("{found}; {remedy}")));
     doubts

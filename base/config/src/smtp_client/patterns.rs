@@ -26,6 +26,15 @@ impl ClientPattern {
         }
     }
 
+    /// True if this is the wildcard, equals `other`, or matches its only address.
+    pub(super) fn includes(&self, other: &ClientPattern) -> bool {
+        match (self.named(), other.named()) {
+            (None, _) => true,
+            (Some(wide), Some(AddressPattern::Address(address))) => wide.matches(address),
+            _ => self == other,
+        }
+    }
+
     /// Returns the pattern, unless it is the wildcard.
     pub fn named(&self) -> Option<&AddressPattern> {
         match self {

@@ -18,6 +18,26 @@ impl Config {
         networks
     }
 
+    /// Describes each network, login and local user that an earlier entry takes entirely.
+    pub fn shadowed_clients(&self) -> Vec<String> {
+        let mut entries = self.smtp_client.clone();
+        for relay in &self.relay {
+            entries.extend(SmtpClientConfig::from_relay(relay, &[]));
+        }
+        let mut found = Vec::new();
+        for (at, entry) in entries.iter().enumerate() {
+            let mut earlier = self.smtp_client.iter().take(at);
+            found.extend(earlier.find_map(|first| {
+                let clients = entry.clients_taken_by(first).join(", ");
+                (!clients.is_empty()).then(|| format!(
+                    "SMTP client entry {:?} never applies to {clients}, because {:?} matches first",
+                    entry.name(), first.name()
+                ))
+            }));
+        }
+        found
+    }
+
     /// Returns the complete client table. The entries of `[[smtp_client]]` come first.
     pub fn smtp_clients(&self) -> Vec<SmtpClientConfig> {
         let mut clients = self.smtp_client.clone();
@@ -96,6 +116,31 @@ impl SmtpClientConfig {
     pub fn to_toml(&self) -> String {
         let keys = toml::to_string(self).expect("all keys are scalars or lists of strings");
         format!("[[smtp_client]]\n{keys}")
+    }
+
+    fn clients_taken_by(&self, first: &SmtpClientConfig) -> Vec<String> {
+        let mut taken = Vec::new();
+        for network in &self.networks {
+            if first
+                .networks
+                .iter()
+                .any(|wide| overlap(*wide, *network) == Some(*network))
+            {
+                taken.push(network.0.to_string());
+            }
+        }
+        for login in &self.logins {
+            if first.logins.iter().any(|wide| wide.includes(login)) {
+                taken.push(login.to_string());
+            }
+        }
+        let users = self.local_users.iter();
+        taken.extend(
+            users
+                .filter(|user| first.local_users.contains(user))
+                .cloned(),
+        );
+        taken
     }
 }
 
