@@ -138,6 +138,10 @@ impl Lane {
         sender: SenderKey,
         job: (ShardId, DeliveryJobId),
     ) -> Result<Turn, Postponement> {
+        if self.clearance().await.is_paused {
+            // An administrator may just have made a probe due, and retried this job.
+            self.provider.row.read().await;
+        }
         let schedule = self.schedule().await;
         if let Some(horizon) = self.begin_waiting(sender, schedule) {
             let turn = self.compete(horizon).await;

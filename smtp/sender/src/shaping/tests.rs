@@ -174,3 +174,18 @@ async fn healthy_delivery_stores_nothing_and_a_pause_needs_no_store() {
     site.lane(0).pause(Clearance::default(), &throttled()).await;
     assert!(site.lane(0).clearance().await.is_limited());
 }
+
+#[tokio::test(start_paused = true)]
+async fn retried_jobs_do_not_wait_for_a_cached_pause() {
+    let (site, began) = (Site::new(None), Instant::now());
+    site.lane(0).pause(Clearance::default(), &throttled()).await;
+    for node in 1..3 {
+        assert!(site.lane(node).clearance().await.is_limited());
+    }
+    let shaper = &site.nodes[2].0;
+    let (paused, _) = shaper.paused_rows().remove(0);
+    let retry = |state: &mut ProviderState| state.retry((shaper.clock)());
+    paused.row.update(retry).await;
+    site.newsletter(12).join_all().await;
+    assert!(began.elapsed() < MINUTE * 3 / 4, "{:?}", began.elapsed());
+}
