@@ -54,16 +54,17 @@ pub(crate) async fn authenticate(
 }
 
 /// Removes the spam fields of a client whose verdict does not count. Any other client keeps them,
-/// except for an `X-Spam-Flag` that is not its verdict.
+/// except for an `X-Spam-Flag` that is not its verdict, or that delivery adds to each copy of spam.
 pub(crate) fn remove_foreign_tags(
     filtering: &ClientFiltering,
     message: &ReceivedMessage<'_>,
     assessment: &mut MessageAssessment,
 ) {
+    let is_spam = is_tagged(filtering, &message.octets);
     let replacement = &mut assessment.instructions.replacement;
     let octets = replacement.as_ref().unwrap_or(&message.octets);
     let cleaned = remove_fields(octets, |field| match &filtering.spam_header {
-        Some(name) => field.has_name("X-Spam-Flag") && !field.has_name(name),
+        Some(name) => field.has_name("X-Spam-Flag") && (is_spam || !field.has_name(name)),
         None => is_spam_filter_field(field),
     });
     if let Some(cleaned) = cleaned {

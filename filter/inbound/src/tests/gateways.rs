@@ -202,3 +202,13 @@ async fn spam_flag_stays_only_if_it_is_the_clients_verdict() {
         assert_eq!(stored[0].1.contains("X-Spam-Flag"), stays, "{keys}");
     }
 }
+
+#[tokio::test]
+async fn tagged_spam_has_one_spam_flag() {
+    let rig = rig("spam_header = 'X-Spam-Flag'").await;
+    let front = rig.front();
+    let text = message(&format!("{GENUINE}X-Spam-Flag: YES\n"), SENDER);
+    front.send(GATEWAY, SENDER, &text).await;
+    let (prefix, body) = front.texts("Junk").await.remove(0);
+    assert_eq!((prefix + &body).matches("X-Spam-Flag").count(), 1);
+}

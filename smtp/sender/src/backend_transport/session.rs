@@ -2,6 +2,7 @@
 
 use std::{net::IpAddr, sync::Arc};
 
+use mailrook_sieve_delivery::SPAM_FLAG;
 use mailrook_smtp_proto::client::SmtpEnvelope;
 use mailrook_store_api::{meta::ExternalRecipient, shard::QueuedRecipient};
 use mailrook_types::Address;
@@ -81,13 +82,15 @@ impl BackendSession {
                 }
             }
         }
+        let adds_spam_flag = is_junk && !has_spam_flag(&header);
         let may_share = !loops::was_routed(&header);
         copies.sort_by_key(|copy| Arc::as_ptr(&copy.target.server).addr());
         let transactions: Vec<&[BackendCopy<'_>]> = copies
             .chunk_by(|a, b| may_share && Arc::ptr_eq(&a.target.server, &b.target.server))
             .collect();
         for copies in transactions {
-            for (copy, result) in copies.iter().zip(self.send(attempt, copies).await) {
+            let sent = self.send(attempt, copies, adds_spam_flag).await;
+            for (copy, result) in copies.iter().zip(sent) {
                 let result = self.check_relay_denial(copy, result);
                 for place in &copy.places {
                     results[*place] = result.clone();
@@ -126,14 +129,19 @@ impl BackendSession {
         &mut self,
         attempt: &DeliveryAttempt,
         copies: &[BackendCopy<'_>],
+        adds_spam_flag: bool,
     ) -> Vec<DeliveryResult> {
         let server = &copies[0].target.server;
         let only = (copies.len() == 1).then_some(&copies[0].address);
+        let mut fields = loops::routed_field(only);
+        if adds_spam_flag {
+            fields.push_str(&String::from_utf8_lossy(SPAM_FLAG));
+        }
         let attempt = DeliveryAttempt {
             shard: attempt.shard,
             job: attempt.job.clone(),
             lease: Arc::clone(&attempt.lease),
-            body: attempt.body.with_field(&loops::routed_field(only)),
+            body: attempt.body.with_field(&fields),
         };
         let client = original_client(&attempt.job.envelope.prefix);
         let options = ConnectionOptions {
@@ -164,6 +172,11 @@ impl BackendSession {
         });
         sent.results.results
     }
+}
+
+fn has_spam_flag(header: &[u8]) -> bool {
+    mailrook_mime::parse_header_fields(header)
+        .any(|field| field.raw.eq_ignore_ascii_case(SPAM_FLAG))
 }
 
 fn envelope(

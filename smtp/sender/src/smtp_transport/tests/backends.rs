@@ -543,3 +543,20 @@ async fn lmtp_socket_gets_spam_with_its_subaddress() {
     assert!(sent.starts_with("delivered"), "{sent}");
     assert_eq!(world.lines(&["RCPT"]), ["RCPT TO:<asmith+55>"]);
 }
+
+#[tokio::test]
+async fn spam_reaches_a_back_end_with_one_spam_flag() {
+    let flagged = format!("X-Spam-Flag: YES\r\n{TEXT}");
+    for (is_junk, text, flags) in [
+        (false, TEXT, 0),
+        (true, TEXT, 1),
+        (true, flagged.as_str(), 1),
+    ] {
+        let mut world = World::new().await;
+        world.host(1, saying(&[])).await;
+        let mut site = Site::new(&world, backend(&world, DeliveryProtocol::Lmtp)).await;
+        let sent = site.send(inbound(is_junk), text, &["carol@example.test"]);
+        assert_eq!(sent.await, DELIVERED);
+        assert_eq!(world.lines(&["X-Spam-Flag"]).len(), flags);
+    }
+}

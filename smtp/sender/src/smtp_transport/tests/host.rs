@@ -133,7 +133,7 @@ impl Session {
                     if !stream.read_line(&mut line).await.is_ok_and(|len| len > 0) {
                         return;
                     }
-                    if line.starts_with("X-Mailrook") {
+                    if line.starts_with("X-Mailrook") || line.starts_with("X-Spam-Flag") {
                         self.heard
                             .lock()
                             .push(format!("{} {}", self.number, line.trim_end()));
