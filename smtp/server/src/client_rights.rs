@@ -11,6 +11,9 @@ use mailrook_types::{Address, AddressPattern, ReversePath};
 
 use crate::{client_table, policy};
 
+/// Maximum length of an entry's name in a reply, whose lines have 512 octets (RFC 5321 §4.5.3.1.5).
+const NAME_LEN_MAX: usize = 60;
+
 /// Right that a refusal can name.
 #[derive(Clone, Copy, Debug)]
 pub enum Right {
@@ -25,6 +28,8 @@ pub enum Right {
 /// Sending rights of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ClientRights {
+    /// Name of the entry for replies; empty if there is none to show.
+    name: String,
     pub(crate) may_relay: bool,
     /// Senders that the entry names, as opposed to its wildcard.
     pub(crate) senders: Vec<AddressPattern>,
@@ -45,10 +50,14 @@ impl Right {
         }
     }
 
-    /// Names the right in a permanent refusal.
-    pub(crate) fn explain(self, mut reply: SmtpReply) -> SmtpReply {
+    /// Names the right and the client's entry in a permanent refusal.
+    pub(crate) fn explain(self, rights: &ClientRights, mut reply: SmtpReply) -> SmtpReply {
         if !reply.code.is_temporary() {
-            reply.text = format!("{} {}", reply.text, self.hint()).into();
+            let entry = match rights.name.as_str() {
+                "" => String::new(),
+                name => format!(" (client entry: {name})"),
+            };
+            reply.text = format!("{}{entry} {}", reply.text, self.hint()).into();
         }
         reply
     }
@@ -58,6 +67,7 @@ impl ClientRights {
     pub(crate) fn new(entry: &SmtpClientConfig) -> ClientRights {
         let senders = entry.senders();
         ClientRights {
+            name: name_for_replies(entry),
             may_relay: entry.relay(),
             senders: senders
                 .iter()
@@ -79,14 +89,32 @@ impl ClientRights {
         }
     }
 
+    /// Returns the single addresses among the senders.
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = &Address> {
+        self.senders.iter().filter_map(|written| match written {
+            AddressPattern::Address(address) => Some(address),
+            AddressPattern::Domain(_) | AddressPattern::Subdomains(_) => None,
+        })
+    }
+
+    /// Returns `own`, and the single addresses among the senders of `rights`.
+    pub(crate) fn addresses_with(rights: Option<&ClientRights>, own: &[Address]) -> Vec<Address> {
+        let mut all = own.to_vec();
+        if let Some(rights) = rights {
+            all.extend(rights.addresses().cloned());
+        }
+        all
+    }
+
     pub(crate) fn allows_sender(&self, sender: &Address) -> bool {
         self.has_any_sender || self.names_sender(sender)
     }
 
-    /// True if only the wildcard allows the sender. The client then passes on somebody else's mail,
-    /// whose sender may be forged.
+    /// True if only the wildcard allows the sender, or the client has no sender at all, like fetchmail.
+    /// It then passes on somebody else's mail, whose sender may be forged.
     pub(crate) fn is_foreign(&self, sender: &ReversePath, login: Option<&LoginAccount>) -> bool {
-        if !self.has_any_sender || self.filtering.senders_authenticated {
+        let has_no_sender = login.is_none() && self.senders.is_empty();
+        if !(self.has_any_sender || has_no_sender) || self.filtering.senders_authenticated {
             return false;
         }
         match sender {
@@ -120,6 +148,16 @@ impl ClientRights {
     fn names_sender(&self, sender: &Address) -> bool {
         self.senders.iter().any(|pattern| covers(pattern, sender))
     }
+}
+
+fn name_for_replies(entry: &SmtpClientConfig) -> String {
+    // The default name would disclose the other accounts.
+    if entry.name.is_none() && entry.logins.len() > 1 {
+        return String::new();
+    }
+    let mut name = entry.name().replace(|c: char| !matches!(c, ' '..='~'), "?");
+    name.truncate(NAME_LEN_MAX);
+    name
 }
 
 /// True if the pattern matches the address, with or without its subaddress, which VERP needs.

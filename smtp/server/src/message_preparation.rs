@@ -10,7 +10,7 @@ use mailrook_store_api::{PreparedMessage, StoreError};
 use mailrook_types::BlobHash;
 
 use crate::{
-    client_rights::Right,
+    client_rights::{ClientRights, Right},
     delivery::{DeliveryContext, reply_to_error},
     outgoing::{
         MessageSigners, MissingFields, SignatureFields, encode_body_parts, encode_header_text,
@@ -100,13 +100,14 @@ pub(crate) async fn check_authors(
         }
     }
     let explain = |reply: SmtpReply| match context.rights {
-        Some(_) => Right::Authors.explain(reply),
+        Some(rights) => Right::Authors.explain(rights, reply),
         None => reply,
     };
     let directory = &*context.shared.dependencies.directory;
     if policy::author::check_authors(header, &own).is_err() {
         let named = Vec::from_iter(policy::author::claimed_addresses(header));
-        let found = Box::pin(policy::own_subaddresses(directory, named, &own)).await?;
+        let bases = ClientRights::addresses_with(context.rights, &own);
+        let found = Box::pin(policy::own_subaddresses(directory, named, &bases)).await?;
         own.to_mut().extend(found);
         policy::author::check_authors(header, &own).map_err(explain)?;
     }

@@ -135,7 +135,7 @@ impl RelayPermission {
                 home: AccountHome::Here,
                 home_epoch: 0,
             },
-            senders: self.addresses().cloned().collect(),
+            senders: self.rights.addresses().cloned().collect(),
         }
     }
 
@@ -145,7 +145,7 @@ impl RelayPermission {
         let address = Address { local, domain };
         match self.is_sender_allowed(&address) {
             true => address,
-            false => self.addresses().next().cloned().unwrap_or(address),
+            false => self.rights.addresses().next().cloned().unwrap_or(address),
         }
     }
 
@@ -164,11 +164,14 @@ impl RelayPermission {
                 let text = format!(
                     "{sender} may not send without authentication; allowed senders: {senders}"
                 );
-                Err(Right::Senders.explain(SmtpReply::new(
-                    ReplyCode::MailboxNameNotAllowed553,
-                    EnhancedCode::NOT_AUTHORISED,
-                    text,
-                )))
+                Err(Right::Senders.explain(
+                    &self.rights,
+                    SmtpReply::new(
+                        ReplyCode::MailboxNameNotAllowed553,
+                        EnhancedCode::NOT_AUTHORISED,
+                        text,
+                    ),
+                ))
             }
             _ => Ok(()),
         }
@@ -179,18 +182,8 @@ impl RelayPermission {
         self.rights.allows_sender(sender)
     }
 
-    fn addresses(&self) -> impl Iterator<Item = &Address> {
-        self.rights
-            .senders
-            .iter()
-            .filter_map(|written| match written {
-                AddressPattern::Address(address) => Some(address),
-                AddressPattern::Domain(_) | AddressPattern::Subdomains(_) => None,
-            })
-    }
-
     fn sender(&self) -> Address {
-        let named = self.addresses().next().cloned();
+        let named = self.rights.addresses().next().cloned();
         named.unwrap_or_else(|| Address {
             local: LocalPart::parse("root").expect("an atom is a valid local part"),
             domain: self.domain.clone(),

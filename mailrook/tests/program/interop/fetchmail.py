@@ -50,7 +50,8 @@ class Pop3(socketserver.StreamRequestHandler):
 
 class Fetchmail(unittest.TestCase):
     def test_every_deleted_message_reaches_the_account(self):
-        server.start()
+        entry = manual.code("outbound/devices.md", '["fetchmail"]')
+        server.start(entry.replace("fetchmail", str(os.getuid())))
         for number, (subject, (sender, author)) in enumerate(MAIL.items(), 1):
             message = compose(author, "alice@example.net", subject, BODY)
             trace = f"Return-Path: <{sender}>\r\nDelivered-To: alice@example.net\r\n"

@@ -12,6 +12,7 @@ use mailrook_types::{ReversePath, Timestamp};
 
 use super::{SessionDriver, SmtpSessionEnd};
 use crate::{
+    client_rights::ClientRights,
     delivery::{self, DeliveryContext},
     mail_log::MailLog,
     message_buffer::MessageBuffer,
@@ -77,7 +78,8 @@ impl SessionDriver {
             && !policy::is_own_address(sender, &user.senders)
         {
             let (directory, named) = (&*self.shared.dependencies.directory, vec![sender.clone()]);
-            let found = Box::pin(policy::own_subaddresses(directory, named, &user.senders)).await;
+            let own = ClientRights::addresses_with(self.rights(), &user.senders);
+            let found = Box::pin(policy::own_subaddresses(directory, named, &own)).await;
             match found {
                 Ok(found) => is_own_subaddress = !found.is_empty(),
                 Err(reply) => return self.session.reject(reply),
@@ -285,7 +287,7 @@ impl SessionDriver {
             budget: &self.shared.log_budget,
             session: self,
             client: self.ip(),
-            user: self.user.as_deref(),
+            user: self.logged_in(),
         }
     }
 

@@ -58,7 +58,7 @@ impl SessionDriver {
         let checked = policy::check_sender(sender, &user.senders);
         match (self.rights(), sender) {
             (Some(rights), ReversePath::Address(sender)) if rights.allows_sender(sender) => Ok(()),
-            (Some(_), _) => checked.map_err(|reply| Right::Senders.explain(reply)),
+            (Some(rights), _) => checked.map_err(|reply| Right::Senders.explain(rights, reply)),
             (None, _) => checked,
         }
     }
@@ -99,9 +99,10 @@ impl SessionDriver {
             return refusal;
         }
         let entry = self.shared.settings.client_by_address(self.ip());
-        match self.rights().is_some() || entry.is_some_and(|entry| !entry.relay()) {
-            true => Right::Relay.explain(reply),
-            false => reply,
+        let inbound_only = entry.filter(|entry| !entry.relay()).map(ClientRights::new);
+        match self.rights().or(inbound_only.as_ref()) {
+            Some(rights) => Right::Relay.explain(rights, reply),
+            None => reply,
         }
     }
 }

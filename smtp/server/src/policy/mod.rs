@@ -17,6 +17,7 @@ pub(crate) mod rewrite;
 mod sender;
 mod sender_authentication;
 pub(crate) mod srs_probe;
+mod subaddress;
 mod unfinished_domains;
 
 pub use recipient::local_domain;

@@ -11,7 +11,7 @@ use mailrook_types::{AccountId, Address, Domain, LocalPart, Timestamp};
 
 use super::{
     local_user::{self, AddressOrigin},
-    machine_name, relay, rewrite, store_unreachable, unfinished_domains,
+    machine_name, relay, rewrite, store_unreachable, subaddress, unfinished_domains,
 };
 use crate::{SmtpServerSettings, outgoing::OutgoingQueue};
 
@@ -119,6 +119,12 @@ pub(crate) async fn route_rcpt(
     rewrite::rewrite_recipient(&settings.rewrite_rules, &mut path, original);
     if is_user {
         path = lookup.without_machine_name(settings, path).await?;
+    }
+    if let ForwardPath::Address(address) = &mut path
+        && subaddress::may_have_empty_detail(address)
+    {
+        let removed = Box::pin(subaddress::remove_empty_detail(lookup.directory, address)).await;
+        removed.map_err(|error| store_unreachable(&error))?;
     }
     resolve_recipient(lookup, path).await
 }

@@ -4,10 +4,10 @@
 //! `<>` is allowed, because read receipts use it (RFC 8098 §3).
 
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
-use mailrook_store_api::{AccountDirectory, address_exists, subaddress_owner};
+use mailrook_store_api::{AccountDirectory, address_exists};
 use mailrook_types::{Address, ReversePath};
 
-use super::store_unreachable;
+use super::{store_unreachable, subaddress};
 
 /// Maximum number of addresses in one message that are looked up as subaddresses.
 const LOOKUPS_MAX: usize = 4;
@@ -96,9 +96,8 @@ pub(crate) async fn own_subaddresses(
     named.truncate(LOOKUPS_MAX);
     let mut found = Vec::new();
     for address in named {
-        let owner = subaddress_owner(directory, &address).await;
-        let owner = owner.map_err(|error| store_unreachable(&error))?;
-        if owner.is_some_and(|owner| is_own(&owner, own)) {
+        let belongs = subaddress::belongs_to(directory, &address, own).await;
+        if belongs.map_err(|error| store_unreachable(&error))? {
             found.push(address);
         }
     }

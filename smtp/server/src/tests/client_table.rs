@@ -5,8 +5,11 @@ use std::sync::Arc;
 use mailrook_config::{AuthorPolicyConfig, SmtpClientConfig};
 use mailrook_filter_api::{FilterSession, SmtpConnectionInfo, SmtpFilter};
 use mailrook_smtp_proto::SmtpServiceKind::{self, Mx, Submission};
-use mailrook_store_api::{domain_controls::DomainSuspension, policies, shard::SenderTrust};
-use mailrook_types::{Address, AddressPattern, Domain};
+use mailrook_store_api::{
+    AccountDirectory, domain_controls::DomainSuspension, meta::MetaCommand, policies,
+    shard::SenderTrust,
+};
+use mailrook_types::{Address, AddressPattern, Domain, ReversePath};
 use parking_lot::Mutex;
 
 use super::{
@@ -197,6 +200,7 @@ async fn refusal_names_the_missing_right() {
     ] {
         let rig = server(clients).await;
         let reply = send(&mut connect(&rig).await, sender, author, REMOTE).await;
+        assert!(reply.contains("(client entry: "), "{reply}");
         assert!(reply.ends_with(right.hint()), "{reply}");
     }
     let rig = server(entry("device", "logins = ['*']\nrelay = false")).await;
@@ -214,6 +218,58 @@ async fn listed_sender_covers_its_subaddresses() {
         REMOTE,
     )
     .await;
+}
+
+#[tokio::test]
+async fn listed_sender_without_an_account_takes_the_sites_delimiter() {
+    let keys = "logins = ['*']\nsenders = ['shop@example.test']";
+    let rig = server([relay(SHOP, ""), entry("device", keys)].concat()).await;
+    let (name, value) = ("recipient-delimiters".to_owned(), Some(b"-".to_vec()));
+    let alias = MetaCommand::AddAlias {
+        address: Address::parse("shop-floor@example.test").unwrap(),
+        targets: vec![Address::parse(USER2).unwrap()],
+    };
+    for command in [alias, MetaCommand::PutSetting { name, value }] {
+        AccountDirectory::command(&rig.twin, command).await.unwrap();
+    }
+    for (local, code) in [
+        ("shop-x", '2'),
+        ("shop_x", '5'),
+        ("shop-floor", '5'),
+        ("shop-floor-x", '5'),
+    ] {
+        let sender = format!("{local}@example.test");
+        for mut client in [connect(&rig).await, user(&rig).await] {
+            let reply = send(&mut client, &sender, &sender, REMOTE).await;
+            assert!(reply.starts_with(code), "{sender}: {reply}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn recipient_may_have_an_empty_detail() {
+    let rig = server(Vec::new()).await;
+    for (local, code) in [("user2+", "250"), ("user2-", "550"), ("unknown+", "550")] {
+        let to = format!("{local}@example.test");
+        let reply = send(&mut connect(&rig).await, VISITOR, VISITOR, &to).await;
+        assert!(reply.starts_with(code), "{to}: {reply}");
+    }
+    assert_eq!(rig.count(USER2).await, 1);
+}
+
+#[tokio::test]
+async fn local_user_without_senders_only_passes_mail_on() {
+    let rig = server(entry(
+        "device",
+        "local_users = ['1001']\nsenders = []\nrelay = false",
+    ))
+    .await;
+    let (boss, limits) = (Address::parse(BOSS).unwrap(), SendingLimits::default());
+    let hosted = vec![AddressPattern::Domain(boss.domain.clone())];
+    let defaults = RelayPermission::for_program(String::new(), hosted, boss.domain.clone(), limits);
+    let permission = rig.front.program_permission(1001, None, defaults);
+    assert!(!permission.is_sender_allowed(&boss) && !permission.rights.may_sign(&boss, None));
+    assert!(permission.rights.is_foreign(&ReversePath::Null, None));
 }
 
 #[tokio::test]

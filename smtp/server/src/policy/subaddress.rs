@@ -1,0 +1,76 @@
+//! Subaddresses that the directory does not resolve: those of a sender without an account, and
+//! those with an empty detail.
+
+use mailrook_store_api::{AccountDirectory, StoreError, address_exists};
+use mailrook_types::{Address, Domain, LocalPart, RecipientDelimiters};
+
+use super::is_own_address;
+
+/// True if `address` is a subaddress of one of `own`, and of no account or alias with a longer name.
+pub(super) async fn belongs_to(
+    directory: &dyn AccountDirectory,
+    address: &Address,
+    own: &[Address],
+) -> Result<bool, StoreError> {
+    let users = RecipientDelimiters::ALL.users(address);
+    if users.is_empty()
+        || !directory.has_domain(&address.domain).await?
+        || address_exists(directory, address).await?
+    {
+        return Ok(false);
+    }
+    let delimiters = delimiters_in(directory, &address.domain).await?;
+    for user in delimiters.users(address) {
+        if is_own_address(&user, own) {
+            return Ok(true);
+        }
+        if address_exists(directory, &user).await? {
+            break;
+        }
+    }
+    Ok(false)
+}
+
+/// Turns `user+` into `user`, if only that exists. A detail may be empty (RFC 5233 §4).
+pub(super) async fn remove_empty_detail(
+    directory: &dyn AccountDirectory,
+    address: &mut Address,
+) -> Result<(), StoreError> {
+    let delimiters = delimiters_in(directory, &address.domain).await?;
+    let Some(user) = without_final_delimiter(address, delimiters) else {
+        return Ok(());
+    };
+    if address_exists(directory, &user).await? && !address_exists(directory, address).await? {
+        *address = user;
+    }
+    Ok(())
+}
+
+/// True if [`remove_empty_detail`] may change the address. It needs no lookup.
+pub(super) fn may_have_empty_detail(address: &Address) -> bool {
+    without_final_delimiter(address, RecipientDelimiters::ALL).is_some()
+}
+
+fn without_final_delimiter(address: &Address, delimiters: RecipientDelimiters) -> Option<Address> {
+    let user = address
+        .local
+        .as_str()
+        .strip_suffix(|c: char| delimiters.contains(c))?;
+    Some(Address {
+        local: LocalPart::parse(user).ok()?,
+        domain: address.domain.clone(),
+    })
+}
+
+async fn delimiters_in(
+    directory: &dyn AccountDirectory,
+    domain: &Domain,
+) -> Result<RecipientDelimiters, StoreError> {
+    let primary = directory.canonical_domain(domain).await?;
+    let record = directory.domain_record(&primary).await?;
+    let has_backend = record.is_some_and(|record| record.backend.is_some());
+    Ok(directory
+        .recipient_delimiters()
+        .await?
+        .in_domain(has_backend))
+}
