@@ -14,6 +14,8 @@ use crate::{
 const RSPAMD_SELECTOR: &str = "dkim";
 const RSPAMD_PATH: &str = "/var/lib/rspamd/dkim/$domain.$selector.key";
 
+const OPENDKIM_FILES: [&str; 2] = ["/etc/opendkim.conf", "/etc/opendkim/opendkim.conf"];
+
 struct Keys<'a> {
     /// `/etc`, or its copy.
     etc: &'a Path,
@@ -36,7 +38,7 @@ pub(super) fn translate(dir: &ConfigDir, plan: &mut Plan) {
         domains,
         imported: BTreeSet::new(),
     };
-    for path in ["/etc/opendkim.conf", "/etc/opendkim/opendkim.conf"] {
+    for path in OPENDKIM_FILES {
         if keys.locate(path).exists() {
             keys.opendkim(path);
         }
@@ -44,6 +46,40 @@ pub(super) fn translate(dir: &ConfigDir, plan: &mut Plan) {
     let rspamd = "/etc/rspamd/local.d/dkim_signing.conf";
     if keys.locate(rspamd).exists() {
         keys.rspamd(rspamd);
+    }
+}
+
+/// True if a milter of `main.cf` is the `Socket` of opendkim.conf(5).
+pub(super) fn is_opendkim(dir: &ConfigDir, milter: &str) -> bool {
+    let etc = dir.path().parent().unwrap_or(dir.path());
+    OPENDKIM_FILES.iter().any(|path| {
+        let text = read_text(&etc.join(path.trim_start_matches("/etc/"))).unwrap_or_default();
+        text.lines().any(|line| {
+            let mut words = line.split_whitespace();
+            words
+                .next()
+                .is_some_and(|name| name.eq_ignore_ascii_case("Socket"))
+                && words
+                    .next()
+                    .is_some_and(|socket| is_same_socket(socket, milter))
+        })
+    })
+}
+
+/// Compares libmilter's notation, such as `inet:8891@localhost`, with Postfix's.
+fn is_same_socket(socket: &str, milter: &str) -> bool {
+    match (socket.split_once(':'), milter.split_once(':')) {
+        (Some(("inet" | "inet6", listener)), Some(("inet", address))) => {
+            let (port, host) = listener.split_once('@').unwrap_or((listener, "localhost"));
+            [host, "localhost", "127.0.0.1", "[127.0.0.1]", "[::1]"]
+                .iter()
+                .any(|host| address == format!("{host}:{port}"))
+        }
+        // Postfix's path may be relative to its queue directory or chroot.
+        (Some(("unix" | "local", path)), Some(("unix" | "local", end))) => {
+            Path::new(path).ends_with(end.trim_start_matches('/'))
+        }
+        _ => false,
     }
 }
 

@@ -291,8 +291,8 @@ impl Routes<'_> {
         let name = backend_name(&format!("{}-{port}", hop.host));
         if self.assign(&name, [option, &server], users) {
             let reason = format!(
-                "back ends need TLS with a valid certificate by default: run \
-                 `mailrook backend check {name}`"
+                "back ends need TLS with a valid certificate by default; if this one has no TLS, \
+                 write `{option} plaintext://{server}`. Then run `mailrook backend check {name}`"
             );
             self.plan.note(from, reason);
         }

@@ -2,7 +2,7 @@
 
 use toml::Value;
 
-use super::main_cf::MainCf;
+use super::{dkim::is_opendkim, main_cf::MainCf};
 use crate::{config_dir::Setting, plan::Plan};
 
 /// Postfix parameter, the equivalent Mailrook key, and the function that converts the value.
@@ -216,7 +216,10 @@ fn milters(main: &mut MainCf<'_>, plan: &mut Plan) {
                 continue;
             }
             seen.push(milter.to_owned());
-            if milter.contains("opendkim") || milter.contains("opendmarc") {
+            if milter.contains("opendkim")
+                || milter.contains("opendmarc")
+                || is_opendkim(main.dir, milter)
+            {
                 plan.note(
                     &list,
                     format!("{milter} is left out: DKIM and DMARC are built in"),

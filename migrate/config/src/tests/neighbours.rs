@@ -90,3 +90,28 @@ fn cloned_transports_and_networks_become_routes_and_clients() {
     let excepted = postfix("mynetworks = !192.0.2.1 192.0.2.0/28\n", &[]);
     assert!(!excepted.settings.contains("smtp_client") && noted(&excepted).contains(&"mynetworks"));
 }
+
+#[test]
+fn milter_at_the_socket_of_opendkim_is_left_out() {
+    for (socket, milter, is_kept) in [
+        ("inet:8892@localhost", "inet:127.0.0.1:8892", false),
+        ("local:/var/spool/postfix/s/sock", "unix:s/sock", false),
+        ("inet:8892@localhost", "inet:scanner.test:8892", true),
+    ] {
+        let conf = format!("Socket {socket}\n");
+        let main = format!("smtpd_milters = {milter}\n");
+        let translation = postfix(&main, &[("../opendkim.conf", conf.as_str())]);
+        assert_eq!(translation.settings.contains("milter"), is_kept, "{milter}");
+        assert_eq!(noted(&translation).contains(&"smtpd_milters"), !is_kept);
+    }
+}
+
+#[test]
+fn note_on_a_back_end_shows_how_to_do_without_tls() {
+    let translation = postfix(
+        "virtual_mailbox_domains = a.test\ntransport_maps = hash:/etc/postfix/transport\n",
+        &[("transport", "list@a.test lmtp:[127.0.0.1]:8024\n")],
+    );
+    let mut notes = translation.not_translated.iter();
+    assert!(notes.any(|note| note.reason.contains("--lmtp plaintext://127.0.0.1:8024")));
+}
