@@ -12,7 +12,10 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout},
+};
 
 /// Time to wait for a lookup if an address is known; shorter than a direct connection's head start
 /// over a relay.
@@ -20,6 +23,10 @@ const STALE_AFTER: Duration = Duration::from_millis(150);
 
 /// Time to wait otherwise. By default, glibc tries three name servers twice, for 5 seconds each.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Time after which an unfinished lookup no longer prevents another. A container engine may leave
+/// queries unanswered while a container is recreated, and answer later ones at once.
+const RETRY_AFTER: Duration = Duration::from_secs(2);
 
 /// Maximum number of addresses tried per name.
 const ADDRESSES_MAX: usize = 8;
@@ -34,8 +41,8 @@ pub struct AddressCache(Mutex<HashMap<String, Arc<Mutex<CachedName>>>>);
 #[derive(Default)]
 struct CachedName {
     addresses: Vec<SocketAddr>,
-    /// Result of the latest lookup, whose task holds the sender until it ends.
-    lookup: Option<watch::Receiver<Result<(), String>>>,
+    /// Start and result of the latest lookup, whose task holds the sender until it ends.
+    lookup: Option<(Instant, watch::Receiver<Result<(), String>>)>,
 }
 
 /// Addresses of a name.
@@ -68,7 +75,7 @@ impl AddressCache {
         }
     }
 
-    /// Resolves `name`. Runs `lookup` unless another one for that name is in progress.
+    /// Resolves `name`. Runs `lookup` unless a recent one for that name is in progress.
     pub(crate) async fn resolve(
         &self,
         name: &str,
@@ -115,13 +122,14 @@ fn start_lookup(
     lookup: impl Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
 ) -> watch::Receiver<Result<(), String>> {
     let mut cached = entry.lock();
-    if let Some(running) = &cached.lookup
+    if let Some((started, running)) = &cached.lookup
+        && started.elapsed() < RETRY_AFTER
         && matches!(running.has_changed(), Ok(false))
     {
         return running.clone();
     }
     let (sender, result) = watch::channel(Err("no response from DNS".to_owned()));
-    cached.lookup = Some(result.clone());
+    cached.lookup = Some((Instant::now(), result.clone()));
     let entry = Arc::clone(entry);
     tokio::spawn(async move {
         let outcome = match lookup.await {
@@ -176,6 +184,15 @@ mod tests {
         sleep(Duration::from_secs(5)).await;
         assert_eq!(cache.known(NAME), at(2));
         assert_eq!(resolve(&cache, 0, 4).await, at(4));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn unanswered_lookup_does_not_hide_a_new_address() {
+        let cache = AddressCache::default();
+        cache.restore(NAME, at(1));
+        assert_eq!(resolve(&cache, 14, 2).await, at(1));
+        sleep(RETRY_AFTER).await;
+        assert_eq!(resolve(&cache, 0, 2).await, at(2));
     }
 
     #[tokio::test(start_paused = true)]
