@@ -235,7 +235,7 @@ impl RunningMember {
         if missing > 0 || input.groups.is_empty() {
             let running = state.reports.len();
             return Err(FormationError::Refused(format!(
-                "{running} of {founders} nodes are running, and {missing} groups still lack replicas"
+                "groups that still lack replicas: {missing}; running nodes: {running}; founders: {founders}"
             )));
         }
         Ok(FORMING.put(&*self.directory, None).await?)
