@@ -16,12 +16,15 @@ SERIALS = itertools.count()
 MESSAGES_PER_STEP = 3
 # A connection to a removed container is neither accepted nor refused.
 CONNECT_SECONDS = 10
+# The kernel may pick a recent port, whose NAT entry still leads to a removed container.
+SOURCE_PORTS = itertools.cycle(range(10000, 32000))
 
 
 def send(node):
     """Sends a message to all users, and returns its body once it is acknowledged."""
     body = f"message {next(SERIALS)}\r\n" * 100
-    smtp = smtplib.SMTP(*node.endpoint(25), "client.example.net", CONNECT_SECONDS)
+    source = ("", next(SOURCE_PORTS))
+    smtp = smtplib.SMTP(*node.endpoint(25), "client.example.net", CONNECT_SECONDS, source)
     smtp.sock.settimeout(TIMEOUT_SECONDS)
 
     def expect_success(reply):
@@ -109,7 +112,10 @@ def await_progress(senders):
 
 
 def check_rolling_update(nodes, passwords):
-    """Under load, wipes the first node and then recreates each, waiting only for its health."""
+    """Under load, wipes the first node and then recreates each, waiting only for its health.
+
+    Returns the bodies of the acknowledged messages.
+    """
     senders = [Sender(node) for node in nodes]
     await_progress(senders)
     # After the wipe, the others stop first, so that the quorum depends on the rebuilt replicas.
@@ -126,3 +132,4 @@ def check_rolling_update(nodes, passwords):
     check_service(nodes, passwords, bodies)
     nodes[0].run("mailrook", "status", "--safe-to-stop", "--wait", "2m")
     say(f"every node serves all {len(bodies)} acknowledged messages")
+    return bodies

@@ -87,6 +87,8 @@ def engine(base):
     # With netavark 1.4, a bridge's MAC address changes as containers come and go. Unless that is
     # announced, the others lose their gateway and DNS until their ARP entries expire.
     Path("/proc/sys/net/ipv4/conf/all/arp_notify").write_text("1")
+    # Podman would replace a name server on a loopback address with public ones.
+    shell("ip address add 192.0.2.53 dev lo; echo nameserver 192.0.2.53 >resolv.conf")
     build_image(base)
     subprocess.Popen(["podman", "system", "service", "-t", "0", os.environ["DOCKER_HOST"]])
     until(lambda: os.stat("/run/podman.sock"))

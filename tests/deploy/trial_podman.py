@@ -53,6 +53,27 @@ class Container:
         assert self.inspect()["Id"] != former
 
 
+def check_repeated_up(nodes, passwords, bodies):
+    def ids():
+        return [node.inspect()["Id"] for node in nodes]
+
+    def fingerprints():
+        """Compose recreates a container if one of these changes."""
+        keys = ["com.docker.compose.config-hash", "com.docker.compose.image"]
+        return [node.inspect()["Config"]["Labels"][key] for node in nodes for key in keys]
+
+    former_ids, former_fingerprints = ids(), fingerprints()
+    compose("up", "--wait", "--no-recreate")
+    assert ids() == former_ids
+    # Podman 4.3 reports a container's network by name instead of ID. Compose concludes that each
+    # node is disconnected, and recreates all at once.
+    compose("up", "--wait")
+    assert fingerprints() == former_fingerprints
+    assert trial_passwords(nodes[0]) == passwords
+    check_service(nodes, passwords, bodies)
+    say("a repeated `up` keeps the passwords and the mail")
+
+
 def check_trial(settings):
     override(["secrets", *NODES], settings)
     started = time.monotonic()
@@ -63,10 +84,10 @@ def check_trial(settings):
     seconds = time.monotonic() - started
     say(f"three nodes serve mail after {seconds:.0f} s")
     urllib.request.urlopen("https://localhost:1443/", context=TLS).close()
+    assert "192.0.2.53" in nodes[0].run("cat", "/etc/resolv.conf")
     check_sendmail(nodes[0], passwords)
-    check_rolling_update(nodes, passwords)
-    compose("up", "--wait")
-    assert trial_passwords(nodes[0]) == passwords
+    bodies = check_rolling_update(nodes, passwords)
+    check_repeated_up(nodes, passwords, bodies)
     for node in nodes:
         node.inspect()
     compose("down", "--volumes")
