@@ -225,8 +225,8 @@ async fn undeliverable_mail_gets_a_week_of_notice_after_an_outage() {
 async fn review_warns_while_another_shard_is_away() {
     let (server, start) = (server_with_users().await, Timestamp::now());
     hold(&server, HoldReason::Undeliverable, start).await;
-    let mut handler = crate::RequestHandler::clone(&server.handler);
-    handler.queue = Arc::new(super::queue::Half(server.twin.clone()));
+    let mut handler = RequestHandler::clone(&server.handler);
+    handler.queue = Arc::new(queue::Half(server.twin.clone()));
     let now = Timestamp(start.0 + 24 * DAY_MS);
     handler.review_held_mail(now, u64::MAX).await.unwrap();
     assert_eq!(expiring_hold_problems(&server.twin).await.len(), 1);
