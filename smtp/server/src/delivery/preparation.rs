@@ -135,6 +135,10 @@ pub(super) async fn judge(
         MessageVerdict::Deliver(instructions) => instructions,
         MessageVerdict::Refuse(reply) => return Err(reply),
         MessageVerdict::Discard(filter) => {
+            // A discarded message is acknowledged and journaled, which takes a right to its authors.
+            let fixed = fix_header(context, &octets, None);
+            let current = fixed.as_ref().unwrap_or(&octets);
+            Box::pin(message_preparation::check_authors(context, current)).await?;
             for rcpt in &rcpts {
                 discards.add_recipient(rcpt, &filter);
             }
