@@ -262,6 +262,20 @@ async fn mail_that_a_filter_discards_is_journaled() {
     assert_eq!((rig.count(USER).await, reports(&rig).await.len()), (0, 1));
 }
 
+#[tokio::test]
+async fn forged_author_is_refused_even_if_a_filter_discards_the_mail() {
+    let rig = Rig::open_with_filter(Arc::new(Discarding)).await;
+    add_journal(&rig, PolicySubject::Site, ARCHIVE).await;
+    let mut client = user(&rig).await;
+    for (author, code, journaled) in [(OTHER, '5', 0), (USER, '2', 1)] {
+        let text = format!("From: {author}\r\nC:\ntext");
+        send(&mut client, &["x@one.test"], &text).await;
+        let reply = client.reply().await;
+        assert!(reply.starts_with(code), "{author}: {reply}");
+        assert_eq!(reports(&rig).await.len(), journaled);
+    }
+}
+
 /// Sends a message unchanged, and returns the reply.
 async fn send_chunk(rig: &Rig, message: &str) -> String {
     let mut client = rig.connect(Mx);
