@@ -489,9 +489,10 @@ async fn sessions_end_when_killed_and_at_shutdown() {
 #[tokio::test]
 async fn idle_clients_are_disconnected_sooner_before_login() {
     let server = Server::new().await;
+    // The idle timers start before the clock is paused.
+    let start = Instant::now();
     let (mut user, mut stranger) = (server.logged_in().await, server.greeted().await);
     tokio::time::pause();
-    let start = Instant::now();
     stranger.play("S: BYE \"idle for too long\"\nEND").await;
     assert!(start.elapsed() < Duration::from_secs(4 * 60));
     user.play("S: BYE \"idle for too long\"\nEND").await;
