@@ -354,10 +354,13 @@ async fn probe_reports_failing_introspection() {
     let dir = tempfile::tempdir().unwrap();
     let issuer = TestIssuer::new(&[]).await;
     let settings = issuer.introspection_settings(dir.path());
-    let working = verifier(settings.clone());
+    let working = verifier(settings);
     assert_eq!((working.probe().await, working.probe().await), (None, None));
     assert_eq!(issuer.requests(), 1);
-    std::fs::write(dir.path().join("secret"), "wrong").unwrap();
+    // Another file, since a change of the first would also reach `working`.
+    let other = tempfile::tempdir().unwrap();
+    let settings = issuer.introspection_settings(other.path());
+    std::fs::write(other.path().join("secret"), "wrong").unwrap();
     assert!(verifier(settings).probe().await.unwrap().contains("401"));
     issuer.set_unreachable(true);
     assert_unavailable(working.verify_token("any", None).await);
