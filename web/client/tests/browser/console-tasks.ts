@@ -108,6 +108,9 @@ const OTHER_TASKS: Record<string, Task> = {
     await site.act("Put on hold", { Reason: "-it's spam" });
     await site.sees("-it's spam");
     await site.act("Release or delete held mail");
+    // The job's own hold outlasts the account's.
+    assert.deepEqual(await site.queuedStates(ALICE), ["held"]);
+    await site.act(site.inRow("buyer@", "Release"));
     await eventually(() => site.queuedStates(ALICE), "waiting");
     // The release starts a delivery attempt, during which the job cannot be bounced.
     const bounce = () => site.act(site.inRow("buyer@", "Delete"), { "Notify the sender with a bounce": true });
