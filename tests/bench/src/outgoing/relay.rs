@@ -2,7 +2,7 @@
 //! it has the last.
 //!
 //! Postfix relays for its loopback without a login, and Mailrook's users log in once a session,
-//! which favours Postfix.
+//! which favours Postfix. Neither signs.
 
 use std::io::{self, Write};
 use std::net::SocketAddr;
@@ -21,6 +21,7 @@ const MESSAGES: usize = 4_000;
 const SESSIONS: usize = 20;
 const OCTETS: usize = 4_096;
 const LOAD: &str = "submission until the remote has it, 4 KiB, 20 sessions (3 × wanted)";
+const DOMAIN: &str = "example.test";
 const TO: &str = "someone@remote.example";
 /// Timeout for the queue to drain.
 const DRAINED_WITHIN: Duration = Duration::from_secs(300);
@@ -92,6 +93,11 @@ fn mailrook(round: u64) -> io::Result<Figure> {
         ..ClusterOptions::default()
     })?;
     let node = cluster.member(0);
+    let keys = node.ask(&["dkim", "list", DOMAIN], "")?;
+    for key in keys.as_array().into_iter().flatten() {
+        let selector = key["selector"].as_str().unwrap_or_default();
+        node.ask(&["dkim", "retire", DOMAIN, selector], "")?;
+    }
     let processes = ProcessTree::new(node.pid().into_iter().collect());
     let port = cluster.ports().submission;
     submitted(round, MAILROOK, node.space(), processes, |session| {
