@@ -217,13 +217,10 @@ async fn try_deliver(
     if let Some(hold) = &prepared.quarantine {
         held = held::hold_all(&prepared.rcpts, hold);
     }
-    Box::pin(held::check_room(
-        context,
-        &mut prepared,
-        &held,
-        &mut looping,
-    ))
-    .await?;
+    if !held.is_empty() || prepared.quarantine.is_some() {
+        let checked = held::check_room(context, &mut prepared, &held, &mut looping);
+        Box::pin(checked).await?;
+    }
 
     if let Some(direct) = context.direct {
         direct.pass_fence().await?;
@@ -234,7 +231,7 @@ async fn try_deliver(
         .await;
     let (fields, quarantine) = (&prepared.added_fields, prepared.quarantine.as_deref());
     let journaled = journal::write(context, entry, &prepared.rcpts, fields, quarantine).await?;
-    let mut enqueued = Box::pin(held::enqueue_held(context, &mut prepared, &held)).await?;
+    let mut enqueued = held::enqueue_held(context, &mut prepared, &held).await?;
     let reverse_path = &prepared.mail.reverse_path;
     let mut plan = DeliveryPlan::new(&prepared.rcpts, reverse_path, trace, &prepared.added_fields);
     let mailstore = &*shared.dependencies.mailstore;

@@ -52,7 +52,7 @@ pub(super) async fn check_room(
     held: &HeldDestinations,
     refused: &mut Vec<(usize, SmtpReply)>,
 ) -> Result<(), SmtpReply> {
-    let holds_a_copy = !held.is_empty() && !group_by_hold(&prepared.rcpts, held).is_empty();
+    let holds_a_copy = !group_by_hold(&prepared.rcpts, held).is_empty();
     if !holds_a_copy && prepared.quarantine.is_none() {
         return Ok(());
     }
@@ -114,7 +114,7 @@ pub(super) async fn enqueue_held(
         let split = |rcpt: &mut AcceptedRecipient| rcpt.split_off(|to| addresses.contains(to));
         let rcpts = prepared.rcpts.iter_mut().filter_map(split).collect();
         let others = mem::replace(&mut prepared.rcpts, rcpts);
-        let queued = enqueue_all(context, prepared, hold).await;
+        let queued = Box::pin(enqueue_all(context, prepared, hold)).await;
         (prepared.rcpts, prepared.has_held_copies) = (others, true);
         enqueued = enqueued.merge(queued?);
     }
