@@ -127,8 +127,11 @@ fn push_property(text: &mut String, name: &str, value: &str) {
     let is_token = value
         .bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || b"-._+".contains(&byte));
-    let quote = if is_token { "" } else { "\"" };
-    let _ = write!(text, " {name}={quote}{value}{quote}");
+    let _ = match is_token {
+        true => write!(text, " {name}={value}"),
+        // A sender must not be able to end the quoted string.
+        false => write!(text, " {name}=\"{}\"", value.replace(['"', '\\'], "")),
+    };
 }
 
 fn is_forged(field: &HeaderField<'_>, host: &DnsName) -> bool {
