@@ -57,7 +57,11 @@ impl RequestHandler {
             }
             AdminRequest::BayesScore { user, tokens } => self.score(user, &tokens).await,
             AdminRequest::BayesForget { user } => {
-                self.bayes.forget(self.account_of(user).await?).await?;
+                let account = self.account_of(user).await?;
+                self.bayes.forget(account).await?;
+                if let Some(account) = account {
+                    mailrook_filter::forget_reports(&*self.tables, account).await?;
+                }
                 Ok(DONE)
             }
             other => Err(no_handler(&other)),

@@ -505,6 +505,7 @@ impl RequestHandler {
                     // Ignore errors: the account is already removed, and a leftover record takes
                     // only a few bytes.
                     let _ = self.forget_placed_by(record.id).await;
+                    let _ = mailrook_filter::remove_sender_history(&*self.tables, record.id).await;
                     if let Err(error) = self.record_last_owner(&record).await {
                         tracing::warn!(%error, "cannot record the removal for a later restore");
                     }

@@ -108,7 +108,7 @@ shares! {
     SieveTracking: 1..=25, 3;
     /// Bayes models of users. The minimum fits the largest one.
     BayesModels: 1..=32, 7;
-    /// Reputation of domains and networks.
+    /// Reputation of domains and networks, and users' known senders.
     Reputation: 1..=25, 3;
     /// DNS answers.
     Dns: 1..=32, 5;

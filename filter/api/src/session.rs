@@ -22,6 +22,11 @@ pub trait SmtpFilter: Send + Sync + 'static {
         let _ = client;
         None
     }
+
+    /// Called after a user has written to these addresses in person. Must not block.
+    fn record_correspondents(&self, account: AccountId, addresses: &[Address]) {
+        let _ = (account, addresses);
+    }
 }
 
 /// Client and server of a connection.

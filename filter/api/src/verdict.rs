@@ -1,5 +1,7 @@
 //! Verdict of a filter on a message, with instructions for its delivery.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use mailrook_mailauth::AuthenticationResults;
 use mailrook_smtp_proto::{NotifyParameter, SmtpReply};
@@ -40,6 +42,8 @@ pub struct DeliveryInstructions {
     /// Header fields to insert after this server's Return-Path and Received, as complete lines with
     /// `<CR><LF>`.
     pub header_fields: Vec<u8>,
+    /// Replacements of `header_fields` for individual accounts. No other recipient may see them.
+    pub account_fields: BTreeMap<AccountId, Vec<u8>>,
     /// Accounts that get the message in their Junk mailbox.
     pub junk_accounts: Vec<AccountId>,
     /// True to file the message into Junk for all accounts, including added recipients.

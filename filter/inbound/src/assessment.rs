@@ -3,7 +3,7 @@
 use mailrook_filter_api::{DeliveryInstructions, MessageVerdict, ReceivedMessage};
 use mailrook_types::AccountId;
 
-use crate::{ReputationSubject, spam_report::SpamReport};
+use crate::{ReputationSubject, personal::PersonalFindings, spam_report::SpamReport};
 
 /// Spam evidence collected for a message so far, and its delivery instructions.
 pub(crate) struct MessageAssessment {
@@ -17,6 +17,7 @@ pub(crate) struct MessageAssessment {
     pub(crate) forbid_forwarding: bool,
     /// Domain and network whose reputation the verdict updates.
     pub(crate) reputation_subjects: Vec<ReputationSubject>,
+    pub(crate) personal: PersonalFindings,
 }
 
 /// Outcome for a message that the filter does not let through.
@@ -41,6 +42,7 @@ impl MessageAssessment {
             is_forwarded: message.recipients.iter().any(|rcpt| rcpt.is_forwarded),
             forbid_forwarding: false,
             reputation_subjects: Vec::new(),
+            personal: PersonalFindings::default(),
         }
     }
 

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use futures::future::join_all;
 use mailrook_bayes::{ClassificationError, JunkClassification, MessageTokens};
+use mailrook_filter_tokens::{MessageContent, TextSketch};
 use mailrook_types::AccountId;
 
 use crate::{
@@ -16,7 +17,10 @@ const ACCOUNTS_CLASSIFIED_MAX: usize = 20;
 /// Overall classification of a message, and per-account scores if it has several recipients.
 pub(crate) struct MessageClassifications {
     site: Result<JunkClassification, ClassificationError>,
-    by_account: Vec<(AccountId, SpamScore)>,
+    by_account: Vec<(AccountId, SpamReport)>,
+    pub(crate) text: Option<TextSketch>,
+    /// Parsed message, for the content rules.
+    pub(crate) content: Option<Box<MessageContent>>,
 }
 
 impl MessageClassifications {
@@ -25,6 +29,7 @@ impl MessageClassifications {
         MessageClassifications {
             site: Err(ClassificationError::TooFewMessages { junk: 0, good: 0 }),
             by_account: Vec::new(),
+            text: None, content: None,
         }
     }
 
@@ -36,15 +41,16 @@ impl MessageClassifications {
     ) -> MessageClassifications {
         let octets = octets.clone();
         let mut own = Vec::new();
-        let Ok(tokens) = state
+        let Ok((tokens, content)) = state
             .blocking_pool
-            .run_sized(octets.len(), move || MessageTokens::from_message(&octets))
+            .run_sized(octets.len(), move || MessageTokens::with_content(&octets))
             .await
         else {
             let site = Err(ClassificationError::Unreachable);
             return MessageClassifications {
                 site,
                 by_account: own,
+                text: None, content: None,
             };
         };
         let (model, tokens) = (&state.classifier, &tokens);
@@ -56,25 +62,29 @@ impl MessageClassifications {
             return MessageClassifications {
                 site,
                 by_account: own,
+                text: tokens.sketch(), content: Some(content),
             };
         }
         let each = accounts.iter().take(ACCOUNTS_CLASSIFIED_MAX);
         let each = each.map(async |account| {
             let opinion = model.classify(Some(*account), tokens).await;
-            (*account, classification_score(&opinion))
+            let mut report = SpamReport::default();
+            add_classification(&opinion, &mut report);
+            (*account, report)
         });
         let site;
         (site, own) = futures::join!(model.classify(None, tokens), join_all(each));
         MessageClassifications {
             site,
             by_account: own,
+            text: tokens.sketch(), content: Some(content),
         }
     }
 
     /// Returns the Bayes score for an account.
     pub(crate) fn for_account(&self, account: AccountId) -> SpamScore {
         let own = self.by_account.iter().find(|(of, _)| *of == account);
-        own.map_or_else(|| self.for_site(), |(_, points)| *points)
+        own.map_or_else(|| self.for_site(), |(_, report)| report.score())
     }
 
     /// Returns the site model's score, for accounts without their own model.
@@ -82,16 +92,28 @@ impl MessageClassifications {
         classification_score(&self.site)
     }
 
+    /// Returns the rule and note of each account that was classified separately.
+    pub(crate) fn account_reports(&self) -> Vec<(AccountId, SpamReport)> {
+        self.by_account.clone()
+    }
+
     /// Adds the Bayes verdict for all recipients to the spam report.
     pub(crate) fn add_to_report(&self, report: &mut SpamReport) {
-        if let Some((name, points)) = rule::classification::score_classification(&self.site) {
-            report.add_match(name, points);
-        }
-        match &self.site {
-            Ok(opinion) => report.add_note("bayes", opinion.to_string().replace(", ", ";")),
-            Err(ClassificationError::Unreachable) => report.add_unknown("bayes"),
-            Err(ClassificationError::TooFewMessages { .. }) => {}
-        }
+        add_classification(&self.site, report);
+    }
+}
+
+fn add_classification(
+    opinion: &Result<JunkClassification, ClassificationError>,
+    report: &mut SpamReport,
+) {
+    if let Some((name, points)) = rule::classification::score_classification(opinion) {
+        report.add_match(name, points);
+    }
+    match opinion {
+        Ok(opinion) => report.add_note("bayes", opinion.to_string().replace(", ", ";")),
+        Err(ClassificationError::Unreachable) => report.add_unknown("bayes"),
+        Err(ClassificationError::TooFewMessages { .. }) => {}
     }
 }
 

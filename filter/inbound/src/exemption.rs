@@ -34,6 +34,10 @@ pub(crate) fn apply(
     assessment: &mut MessageAssessment,
 ) {
     assessment.report.add_note("rule", "allow");
+    let personal = &mut assessment.personal;
+    personal.allowed = Some(exemption.accounts.clone());
+    let standings = &mut personal.standings.by_account;
+    standings.retain(|account, _| exemption.accounts.binary_search(account).is_err());
     // One recipient's exemption says nothing about the sender's other mail.
     assessment.reputation_subjects.clear();
     if findings.is_refused {
@@ -65,6 +69,7 @@ mod tests {
                 is_forwarded: has_other_forwards,
                 forbid_forwarding: false,
                 reputation_subjects: Vec::new(),
+                personal: Default::default(),
             };
             let exemption = SpamExemption {
                 accounts: vec![AccountId(1)],

@@ -11,12 +11,15 @@ use mailrook_mailauth::MessageAuthenticator;
 use mailrook_net::BlockingPool;
 use mailrook_reports::DmarcResultCollector;
 use mailrook_smtp_proto::SmtpServiceKind;
-use mailrook_store_api::SharedTables;
-use mailrook_types::Domain;
+use mailrook_store_api::{AccountDirectory, Mailstore, SharedTables};
+use mailrook_types::{AccountId, Address, Domain};
 
 use crate::{
-    Greylist, ReputationStore, SpamFilterMetrics, SpamScore, monitored_resolver::MonitoredResolver,
+    Greylist, ReputationStore, SpamFilterMetrics, SpamScore,
+    colleagues::Colleagues,
+    monitored_resolver::MonitoredResolver,
     session::SpamFilterSession,
+    standing::{ContactIndex, CorrespondentRecorder, HistoryCache},
 };
 
 /// Node services that the spam filter depends on.
@@ -25,6 +28,10 @@ pub struct SpamFilterDependencies {
     pub dns: Arc<dyn Resolve>,
     /// Cluster-wide tables.
     pub shared: Arc<dyn SharedTables>,
+    /// Store of the users' address books.
+    pub mailstore: Arc<dyn Mailstore>,
+    /// Directory with the users' display names.
+    pub directory: Arc<dyn AccountDirectory>,
     /// Classifier trained by the site's users.
     pub classifier: Arc<JunkClassifier>,
     /// External filters (milters, rspamd).
@@ -44,7 +51,11 @@ pub(crate) struct FilterState {
     pub(crate) dns: Arc<MonitoredResolver>,
     pub(crate) authenticator: MessageAuthenticator,
     pub(crate) greylist: Greylist,
+    pub(crate) colleagues: Arc<Colleagues>,
     pub(crate) reputation: Arc<ReputationStore>,
+    pub(crate) histories: HistoryCache,
+    pub(crate) contacts: ContactIndex,
+    correspondents: Arc<CorrespondentRecorder>,
     pub(crate) classifier: Arc<JunkClassifier>,
     pub(crate) hooks: Hooks,
     pub(crate) reports: Option<DmarcResultCollector>,
@@ -72,6 +83,8 @@ impl SpamFilter {
         let SpamFilterDependencies {
             dns,
             shared,
+            mailstore,
+            directory,
             classifier: words,
             hooks,
             reports,
@@ -82,6 +95,10 @@ impl SpamFilter {
         Ok(SpamFilter(Arc::new(FilterState {
             authenticator: MessageAuthenticator::new(Arc::clone(&dns) as _, host),
             greylist: Greylist::new(Arc::clone(&shared), settings.clone()),
+            histories: HistoryCache::new(Arc::clone(&shared)),
+            contacts: ContactIndex::new(mailstore),
+            correspondents: CorrespondentRecorder::new(Arc::clone(&shared)),
+            colleagues: Colleagues::new(directory),
             reputation: ReputationStore::new(shared),
             dns,
             classifier: words,
@@ -141,6 +158,12 @@ impl SmtpFilter for SpamFilter {
         client: &SmtpConnectionInfo,
     ) -> Option<Box<dyn mail_filter::FilterSession>> {
         self.open_session(client)
+    }
+
+    fn record_correspondents(&self, account: AccountId, addresses: &[Address]) {
+        if self.0.settings.enabled {
+            self.0.correspondents.record(account, addresses);
+        }
     }
 }
 

@@ -26,6 +26,7 @@ use crate::{
     metrics::count,
     rule::{self, dmarc::DmarcConsequence},
     spam_report::SpamReport,
+    standing::{RecipientHistories, StandingQuery, Standings},
 };
 
 /// Maximum greeting delay for an ordinary client. DNS lookups usually take tens of milliseconds.
@@ -33,6 +34,9 @@ const GREETING_DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// Score at which greylisting applies: two minor misconfigurations, or one serious one.
 const SUSPICIOUS_SCORE_MIN: SpamScore = SpamScore(20);
+
+/// Score of the rules that no standing overrides, such as that of the GTUBE test string.
+const CONCLUSIVE_SCORE_MIN: SpamScore = SpamScore(900);
 
 /// Inbound connection from a remote host.
 pub(crate) struct InboundConnection {
@@ -79,6 +83,7 @@ struct MessageEvidence {
     /// tables are unreachable.
     record: Option<ReputationRecord>,
     classification: MessageClassifications,
+    histories: RecipientHistories,
 }
 
 impl MessageEvidence {
@@ -119,6 +124,41 @@ impl MessageEvidence {
         // other messages no domain takes responsibility.
         let is_vouched = rule::authentication::responsible_domain(&self.verdict).is_some();
         assessment.forbid_forwarding = has_points(of_site) || (is_disowned && !is_vouched);
+    }
+
+    /// True if the client is on a DNS list that is configured to reject.
+    fn is_client_refused(&self) -> bool {
+        let lookup = self.client_lookup.as_ref();
+        lookup.is_some_and(|lookup| lookup.refusing_list().is_some())
+    }
+
+    /// Finds the recipients' standings. Trust overrides the score, but neither DMARC nor a DNS list
+    /// that rejects.
+    async fn standings(
+        &self,
+        state: &FilterState,
+        octets: &[u8],
+        score_of_rules: SpamScore,
+        is_disowned: bool,
+        assessment: &MessageAssessment,
+    ) -> Standings {
+        let is_suspicious = assessment.report.score() >= SUSPICIOUS_SCORE_MIN
+            || matches!(state.settings.greylist, GreylistScopeConfig::All);
+        let query = StandingQuery {
+            octets,
+            results: &self.verdict,
+            text: self.classification.text.as_ref(),
+            histories: &self.histories,
+            suspecting: match is_suspicious {
+                true => assessment.accounts.clone(),
+                false => assessment.instructions.junk_accounts.clone(),
+            },
+        };
+        let mut standings = query.run(state).await;
+        if is_disowned || self.is_client_refused() || score_of_rules >= CONCLUSIVE_SCORE_MIN {
+            standings.by_account.retain(|_, of| !of.is_trusted());
+        }
+        standings
     }
 
     /// True if the message has no responsible domain because the sender's domain names do not
@@ -239,8 +279,15 @@ impl InboundConnection {
         }
         let is_disowned = consequence == DmarcConsequence::Junk;
         evidence.decide_junk(state, score_of_rules, is_disowned, &mut assessment);
+        let octets = &message.octets;
+        let standings = evidence
+            .standings(state, octets, score_of_rules, is_disowned, &assessment)
+            .await;
+        assessment.personal.standings = standings;
+        assessment.personal.classifications = evidence.classification.account_reports();
         let is_refused = is_refused_by_score(state, message, assessment.report.score())
-            || lookup.is_some_and(|lookup| lookup.refusing_list().is_some());
+            || evidence.is_client_refused();
+        let is_wanted = assessment.personal.trusting_accounts() > 0;
         if exempt.is_for_any {
             exemption::apply(
                 &exempt,
@@ -250,7 +297,7 @@ impl InboundConnection {
                 },
                 &mut assessment,
             );
-        } else if is_refused && self.is_behind_gateway {
+        } else if is_refused && (self.is_behind_gateway || is_wanted) {
             assessment.mark_as_spam();
         } else if is_refused {
             record_dmarc_result();
@@ -262,8 +309,10 @@ impl InboundConnection {
             let refusal = exemption::refusal(&exempt, junk_refusal());
             return Err(assessment.reject(refusal, "score too high"));
         }
+        assessment.apply_standings();
+        let is_expected = exempt.is_for_all || assessment.is_trusted_by_all();
         let report = &mut assessment.report;
-        if !exempt.is_for_all
+        if !is_expected
             && !self.is_behind_gateway
             && let Err(reply) = self.check_greylist(state, &evidence, message, report).await
         {
@@ -324,6 +373,10 @@ impl InboundConnection {
             forwarders,
             report,
         );
+        if let Some(content) = &evidence.classification.content {
+            let colleagues = state.colleagues.index();
+            rule::content::score_content(content, message, verdict, &colleagues, report);
+        }
         let never_rejects = self.is_behind_gateway || evidence.is_by_good_list(message);
         rule::dmarc::apply_dmarc_policy(verdict, settings.dmarc, forwarders, never_rejects, report)
     }
@@ -367,16 +420,18 @@ impl InboundConnection {
             );
             (verdict, lists, record)
         };
-        let ((verdict, lists, record), classifications, lookup) = futures::join!(
+        let ((verdict, lists, record), classifications, histories, lookup) = futures::join!(
             authenticated,
             async {
                 match is_for_abuse_contact(message) {
                     true => MessageClassifications::none(),
                     false => {
+                        state.colleagues.refresh_if_due().await;
                         MessageClassifications::gather(state, &message.octets, assessment).await
                     }
                 }
             },
+            state.histories.read_all(assessment.accounts.clone()),
             lookup.result()
         );
         MessageEvidence {
@@ -385,6 +440,7 @@ impl InboundConnection {
             lists,
             record,
             classification: classifications,
+            histories,
         }
     }
 
@@ -445,9 +501,10 @@ impl InboundConnection {
     pub(crate) fn finish(
         state: &FilterState,
         client: IpAddr,
-        assessment: MessageAssessment,
+        mut assessment: MessageAssessment,
         message: &ReceivedMessage<'_>,
     ) -> MessageVerdict {
+        assessment.add_status_fields(state.spam_threshold());
         let is_junk = assessment.instructions.is_junk_for_all;
         let is_refused =
             assessment.is_forwarded && assessment.instructions.forwarding_refusal.is_some();
@@ -478,8 +535,6 @@ impl InboundConnection {
         report.trace(outcome, state.spam_threshold());
         instructions.suppress_reports = is_junk || is_quarantined;
         instructions.spam_percent = Some(score.percent_of(state.spam_threshold()));
-        let field = report.status_field(is_junk, state.spam_threshold());
-        instructions.header_fields.extend_from_slice(&field);
         MessageVerdict::Deliver(instructions)
     }
 }

@@ -11,6 +11,7 @@
 //! - `original_client` and `upstream` handle mail that comes through a gateway.
 //! - [`Greylist`] defers suspicious mail until it is retried.
 //! - [`ReputationStore`] counts the results of earlier mail, by domain and network.
+//! - `standing` knows each user's reported and trusted senders; `personal` applies that to their copy.
 //! - `spam_report` adds up the scores and explains them.
 //!
 //! The filter fails open: unavailable evidence adds no score and is listed in the header field, so
@@ -23,6 +24,8 @@ mod assessment;
 mod background_task;
 mod classification;
 mod client_lookup;
+mod colleagues;
+mod confusable;
 mod dmarc_report;
 mod exemption;
 mod filter;
@@ -32,12 +35,14 @@ mod inbound;
 mod metrics;
 mod monitored_resolver;
 mod original_client;
+mod personal;
 mod reputation;
 mod reputation_subject;
 mod rule;
 mod session;
 mod spam_report;
 mod spam_score;
+mod standing;
 mod upstream;
 
 #[cfg(test)]
@@ -49,3 +54,4 @@ pub use metrics::SpamFilterMetrics;
 pub use reputation::{ReputationRecord, ReputationStore};
 pub use reputation_subject::ReputationSubject;
 pub use spam_score::SpamScore;
+pub use standing::{StandingSink, forget_reports, remove_sender_history};

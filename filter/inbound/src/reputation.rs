@@ -10,18 +10,18 @@
 //! front end dies, its unflushed counts are lost, which is harmless.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     mem,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use mailrook_cache::Cache;
 use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{
     SharedTables, StoreError,
-    shared_state::{Change, Codec, Table},
+    shared_state::{Change, Codec, Edit, Table},
     table_ids::REPUTATION,
 };
 use mailrook_supervisor::catch_panic;
@@ -87,6 +87,28 @@ impl ReputationRecord {
     }
 }
 
+/// One user's verdicts against the filter's, for one domain or network and one week.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Correction {
+    pub(crate) reports: u32,
+    pub(crate) rescues: u32,
+}
+
+impl Correction {
+    /// A user's first verdict counts twice, because it must outweigh the filter's own count. All
+    /// together count for at most four messages, which is too few for a reputation.
+    fn counts(self) -> WeekCounts {
+        let weigh = |verdicts: u32| match verdicts {
+            0 => 0,
+            _ => verdicts.clamp(2, 4),
+        };
+        WeekCounts {
+            good: weigh(self.rescues),
+            junk: weigh(self.reports),
+        }
+    }
+}
+
 /// Store for the reputation of domains and networks.
 pub struct ReputationStore {
     shared: Arc<dyn SharedTables>,
@@ -121,7 +143,7 @@ impl ReputationStore {
         Arc::new(ReputationStore {
             shared,
             known: Cache::builder()
-                .max_capacity(MemoryShare::Reputation.bytes() / CACHED_SUBJECT_BYTES)
+                .max_capacity(cache_bytes() / CACHED_SUBJECT_BYTES)
                 .time_to_live(CACHE_LIFETIME)
                 .build(),
             pending: Mutex::default(),
@@ -189,6 +211,50 @@ impl ReputationStore {
         }
     }
 
+    /// Replaces a user's corrections, which are given by the keys of their counters, and drops the
+    /// cached reputation of `subjects`.
+    pub(crate) async fn correct(
+        &self,
+        before: &BTreeMap<[u8; 16], Correction>,
+        after: &BTreeMap<[u8; 16], Correction>,
+        subjects: &[ReputationSubject],
+    ) {
+        let mut keys = before.clone();
+        keys.extend(after);
+        let mut updates = Vec::new();
+        for key in keys.into_keys() {
+            let [old, new] =
+                [before, after].map(|all| all.get(&key).copied().unwrap_or_default().counts());
+            if old != new {
+                updates.push(self.replace_counts(key, old, new));
+            }
+        }
+        join_all(updates).await;
+        for subject in subjects {
+            self.known.invalidate(subject);
+        }
+    }
+
+    /// Reads before it writes, because a subtraction would wrap if the addition was lost or has expired.
+    async fn replace_counts(&self, key: [u8; 16], old: WeekCounts, new: WeekCounts) {
+        let expires = Timestamp::now().saturating_add(WEEK * 3);
+        let edit = |packed: Option<i64>| {
+            let mut counts = WeekCounts::unpacked(packed.unwrap_or(0));
+            counts.good = counts
+                .good
+                .saturating_sub(old.good)
+                .saturating_add(new.good);
+            counts.junk = counts
+                .junk
+                .saturating_sub(old.junk)
+                .saturating_add(new.junk);
+            (Edit::Put(counts.packed(), Some(expires)), ())
+        };
+        if let Err(error) = COUNTS.update(&*self.shared, &key, edit).await {
+            tracing::debug!(%error, "cannot correct a reputation");
+        }
+    }
+
     /// Flushes the pending reputation counts to the cluster-wide table.
     pub async fn sync(&self) {
         let (begun, now) = (Instant::now(), Timestamp::now());
@@ -213,13 +279,23 @@ impl ReputationStore {
     }
 }
 
+/// Memory for each of the caches of reputations, users' histories and their contacts.
+pub(crate) fn cache_bytes() -> u64 {
+    MemoryShare::Reputation.bytes() / 3
+}
+
+/// Returns the key of this week's counter.
+pub(crate) fn current_key(origin: &ReputationSubject) -> [u8; 16] {
+    key(origin, week_of(Timestamp::now()))
+}
+
 fn week_of(now: Timestamp) -> i64 {
     now.as_secs() / 604_800
 }
 
-fn key(origin: &ReputationSubject, week: i64) -> Vec<u8> {
+fn key(origin: &ReputationSubject, week: i64) -> [u8; 16] {
     let state = [origin.to_key_text(), week.to_string()];
-    table_key("mailrook reputation 1", &[&state[0], &state[1]]).to_vec()
+    table_key("mailrook reputation 1", &[&state[0], &state[1]])
 }
 
 #[cfg(test)]

@@ -54,6 +54,19 @@ impl SpamReport {
         self.notes.push((word.into(), what.into()));
     }
 
+    /// Removes the notes with this keyword.
+    pub(crate) fn remove_note(&mut self, word: &str) {
+        self.notes.retain(|(known, _)| known != word);
+    }
+
+    /// Replaces the classifier's rule and note with those in `own`.
+    pub(crate) fn replace_classification(&mut self, own: &SpamReport) {
+        self.findings.retain(|one| !one.rule.starts_with("BAYES_"));
+        self.findings.extend_from_slice(&own.findings);
+        self.remove_note("bayes");
+        self.notes.extend_from_slice(&own.notes);
+    }
+
     /// Sum of the scores.
     pub(crate) fn score(&self) -> SpamScore {
         self.findings.iter().map(|finding| finding.points).sum()

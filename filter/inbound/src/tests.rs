@@ -2,6 +2,7 @@
 
 mod allow_rules;
 mod backends;
+mod content;
 mod dmarc;
 mod failures;
 mod forwards;
@@ -9,6 +10,7 @@ mod gateways;
 mod greylist;
 mod hooks;
 pub(crate) mod rig;
+mod standing;
 mod trace;
 mod words;
 

@@ -10,7 +10,7 @@
 //! Case and digits are normalized. Each kind of token has its own prefix, so "free" in the subject
 //! differs from "free" in the body.
 //!
-//! Word pairs in the body are omitted. On the corpus of `examples/junk_corpus.rs` they double the
+//! Word pairs in the body are omitted. On SpamAssassin's public corpus they double the
 //! number of tokens and catch less spam at the same false positive rate.
 //!
 //! Only fields written on the sender's side are tokenised; fields added by this server or another
@@ -19,10 +19,12 @@
 //! *Architecture Invariant:* this crate does not depend on the store, so that a command can send a
 //! message's tokens instead of the message.
 
+mod content;
 mod header;
 mod html;
 pub mod limits;
 mod link;
+mod sketch;
 mod token_hash;
 mod word;
 
@@ -32,6 +34,9 @@ use mailrook_mime::{decode_header, decode_part_text, parse_structure};
 use mailrook_types::{BodyPart, PartContent};
 use thiserror::Error;
 
+pub use content::{MessageContent, TextContent};
+pub use sketch::TextSketch;
+use sketch::{SketchBuilder, split_signature};
 use token_hash::TextHash;
 pub use token_hash::{BuildTokenHasher, TOKEN_SCHEME_VERSION, TokenHash, TokenHasher};
 
@@ -44,14 +49,28 @@ const TOKEN_DIGITS: usize = 10;
 pub struct TokenVersionError;
 
 /// Sorted tokens of a message, without duplicates.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct MessageTokens(Box<[TokenHash]>);
+#[derive(Clone, Debug, Default, Eq)]
+pub struct MessageTokens(Box<[TokenHash]>, Option<TextSketch>);
+
+/// Compares only the tokens, because the text form has no sketch.
+impl PartialEq for MessageTokens {
+    fn eq(&self, other: &MessageTokens) -> bool {
+        self.0 == other.0
+    }
+}
 
 impl MessageTokens {
     /// Extracts the tokens of a message. Accepts any octets, returns at most [`limits::TOKENS_MAX`] tokens, and takes a
     /// bounded time.
     pub fn from_message(message: &[u8]) -> MessageTokens {
-        TokenCollector::default().read(message).finish()
+        MessageTokens::with_content(message).0
+    }
+
+    /// Like `from_message`, with the parsed message.
+    pub fn with_content(message: &[u8]) -> (MessageTokens, Box<MessageContent>) {
+        let mut collector = TokenCollector::default();
+        let content = collector.read(message);
+        (collector.finish(), Box::new(content))
     }
 
     /// Like `from_message`, with the text of each token for display.
@@ -97,7 +116,12 @@ impl MessageTokens {
         let mut tokens = starts.map(token).collect::<Result<Vec<_>, _>>()?;
         tokens.sort_unstable();
         tokens.dedup();
-        Ok(MessageTokens(tokens.into()))
+        Ok(MessageTokens(tokens.into(), None))
+    }
+
+    /// Sketch of the first text that is long enough to have one.
+    pub fn sketch(&self) -> Option<TextSketch> {
+        self.1
     }
 
     /// Tokens in order.
@@ -126,21 +150,23 @@ struct TokenCollector {
     /// Octets of text read so far.
     text_bytes: usize,
     is_in_text: bool,
+    texts: Vec<TextContent>,
+    sketch: Option<TextSketch>,
 }
 
 impl TokenCollector {
-    fn read(&mut self, message: &[u8]) -> &mut TokenCollector {
+    fn read(&mut self, message: &[u8]) -> MessageContent {
         let message = &message[..message.len().min(limits::MESSAGE_BYTES_MAX)];
         let (envelope, root) = parse_structure(message);
         header::read_header(self, message, &envelope, &root);
         self.add_part(message, &root);
-        self
+        MessageContent { envelope, root, texts: std::mem::take(&mut self.texts) }
     }
 
     fn finish(&mut self) -> MessageTokens {
         let mut tokens: Box<[TokenHash]> = self.found.drain().collect();
         tokens.sort_unstable();
-        MessageTokens(tokens)
+        MessageTokens(tokens, self.sketch)
     }
 
     /// Adds a token with the prefix `kind`.
@@ -172,6 +198,22 @@ impl TokenCollector {
         word::for_each_word(text, |word| {
             self.insert(start.with(word), || format!("{kind}{word}"));
         });
+    }
+
+    /// Adds the words that the reader sees, and sketches them in the same pass.
+    fn add_visible_words(&mut self, text: &str) {
+        if self.sketch.is_some() {
+            return self.add_words("", text);
+        }
+        let (text, signature) = split_signature(text);
+        let mut sketch = SketchBuilder::new();
+        word::for_each_word(text, |word| {
+            let hash = TextHash::EMPTY.with(word);
+            sketch.add(hash);
+            self.insert(hash, || word.to_owned());
+        });
+        self.sketch = sketch.finish();
+        self.add_words("", signature);
     }
 
     /// Adds each pair of adjacent words.
@@ -254,23 +296,29 @@ impl TokenCollector {
             false => word::lowercase(&text),
         };
         let mut hidden = String::new();
+        let mut anchors = Vec::new();
         if is_html {
             let page = html::read_html(&text);
             for mark in page.traits {
                 self.add("html:", mark);
             }
-            let links: Vec<String> = page
+            let mut urls: Vec<String> = page
                 .links
                 .iter()
                 .map(|link| link::normalize_url(link))
                 .collect();
-            let links = word::normalize_numbers(&links.join("\n"));
+            let links = word::normalize_numbers(&urls.join("\n"));
+            for (link, label) in page.anchors {
+                anchors.push((std::mem::take(&mut urls[link]), label));
+            }
             link::find_links(&links, |link| self.add_link(link));
             (text, hidden) = (page.text, page.hidden);
         }
-        let text = word::normalize_numbers(&text);
+        let content = TextContent { text, anchors };
+        let text = word::normalize_numbers(&content.text);
+        self.texts.push(content);
         link::find_links(&text, |link| self.add_link(link));
-        self.add_words("", &text);
+        self.add_visible_words(&text);
         self.add_words("hidden:", &word::normalize_numbers(&hidden));
     }
 

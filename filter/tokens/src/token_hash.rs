@@ -20,6 +20,7 @@ pub struct TokenHash(pub(crate) [u8; 5]);
 
 impl TokenHash {
     /// Returns the hash as a number. The numbers sort in the same order as the tokens.
+    #[inline]
     pub fn number(self) -> u64 {
         let [a, b, c, d, e] = self.0;
         u64::from_be_bytes([0, 0, 0, a, b, c, d, e])
@@ -42,7 +43,7 @@ impl fmt::Display for TokenHash {
 
 /// Text hash before truncation to a [`TokenHash`]. Uses FNV-1a, which is simple and stable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct TextHash(u64);
+pub(crate) struct TextHash(pub(crate) u64);
 
 impl TextHash {
     /// Hash of the empty text.

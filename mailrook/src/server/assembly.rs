@@ -27,6 +27,7 @@ use super::{
     rolling_update::RollingUpdateChecks,
     services::{Services, cpu_pool},
     store::StoreServices,
+    verdict_counters::VerdictCounters,
 };
 
 /// Assembles the running server, and lets it answer the requests of other nodes.
@@ -81,6 +82,7 @@ pub(super) async fn running_server(
         tracer: services.recorder.tracer(),
         audit_log: services.recorder.audit_log(),
         filter,
+        verdicts: VerdictCounters::attach(&services.bayes),
         backend_transport: outgoing.map(OutgoingMail::backends),
         traffic_shaper: outgoing.map(OutgoingMail::shaper),
         sieve_delivery: outgoing.map(OutgoingMail::sieve),
@@ -139,7 +141,10 @@ fn spam_filter(
     let dns = services.dns.as_ref();
     let reports = reports::start(config, dns, &services.store.client, jobs)?;
     let (tables, bayes) = (Arc::clone(&services.tables), Arc::clone(&services.bayes));
-    filter::filter(config, dns, tables, bayes, reports)
+    let mailstore = Arc::clone(&services.mailstore);
+    let filter = filter::filter(config, dns, tables, mailstore, Arc::clone(&services.directory), bayes, reports)?;
+    filter::add_standing_sink(services, filter.as_deref());
+    Ok(filter)
 }
 
 fn session_acceptors(

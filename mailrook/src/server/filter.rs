@@ -5,13 +5,13 @@ use std::sync::Arc;
 use mailrook_bayes::JunkClassifier;
 use mailrook_config::Config;
 use mailrook_dns::Resolve;
-use mailrook_filter::{SpamFilter, SpamFilterDependencies};
+use mailrook_filter::{ReputationStore, SpamFilter, SpamFilterDependencies, StandingSink};
 use mailrook_hooks::{HookStatus, Hooks};
 use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_reports::DmarcResultCollector;
-use mailrook_store_api::SharedTables;
+use mailrook_store_api::{AccountDirectory, Mailstore, SharedTables};
 
-use super::services::cpu_pool;
+use super::services::{Services, cpu_pool};
 
 /// Creates the filter on nodes that accept mail, which are those with a DNS resolver.
 ///
@@ -21,6 +21,8 @@ pub fn filter(
     config: &Config,
     dns: Option<&Arc<dyn Resolve>>,
     shared: Arc<dyn SharedTables>,
+    mailstore: Arc<dyn Mailstore>,
+    directory: Arc<dyn AccountDirectory>,
     words: Arc<JunkClassifier>,
     reports: Option<DmarcResultCollector>,
 ) -> Result<Option<Arc<SpamFilter>>, String> {
@@ -32,6 +34,8 @@ pub fn filter(
     let services = SpamFilterDependencies {
         dns,
         shared,
+        mailstore,
+        directory,
         classifier: words,
         hooks: Hooks::new(hooks, size_max).map_err(|error| error.to_string())?,
         reports,
@@ -40,6 +44,16 @@ pub fn filter(
     let filter = SpamFilter::new(config.filter.clone(), &config.hostname, services);
     let filter = filter.map_err(|error| format!("hostname: {error}"))?;
     Ok(Some(Arc::new(filter)))
+}
+
+/// Lets users' verdicts change senders' standing, also on a node that accepts no mail.
+pub(super) fn add_standing_sink(services: &Services, filter: Option<&SpamFilter>) {
+    let reputation = match filter {
+        Some(filter) => Arc::clone(filter.reputation()),
+        None => ReputationStore::new(Arc::clone(&services.tables)),
+    };
+    let sink = StandingSink::new(Arc::clone(&services.tables), reputation);
+    services.bayes.add_sink(Arc::new(sink));
 }
 
 /// Adds the filter's metrics.

@@ -18,6 +18,7 @@
 //! is 4yz, and the client's retry delivers the missing copies.
 
 mod copies;
+mod correspondents;
 mod decision;
 pub(crate) mod deduplication_key;
 mod discards;
@@ -51,6 +52,7 @@ pub(crate) use self::{
 };
 use self::{
     copies::{count_copies, deliver_locally, hold, reject_larger_than_quota},
+    correspondents::Correspondents,
     decision::{DeliveryConditions, DeliveryDecision, is_delivered, remote_parts},
     preparation::{judge, prepare, take_body},
     replies::stored_reply,
@@ -200,6 +202,7 @@ async fn try_deliver(
     let context = inbound.as_ref().unwrap_or(context);
     let entry = JournalEntry::capture(&transaction, &octets)?;
     let has_journals = entry.is_some();
+    let correspondents = Correspondents::of(context, &transaction, &octets);
     let mut discards = Discards::default();
     let judged = judge(context, filter, transaction, octets, memory, &mut discards);
     let Some(mut judged) = judged.await? else {
@@ -232,8 +235,7 @@ async fn try_deliver(
     let (fields, quarantine) = (&prepared.added_fields, prepared.quarantine.as_deref());
     let journaled = journal::write(context, entry, &prepared.rcpts, fields, quarantine).await?;
     let mut enqueued = held::enqueue_held(context, &mut prepared, &held).await?;
-    let reverse_path = &prepared.mail.reverse_path;
-    let mut plan = DeliveryPlan::new(&prepared.rcpts, reverse_path, trace, &prepared.added_fields);
+    let mut plan = DeliveryPlan::new(&prepared, trace);
     let mailstore = &*shared.dependencies.mailstore;
     mailstore.resolve_subaddresses(&mut plan.recipients).await;
     plan.redirect_to_junk(shared, &prepared.junk_accounts).await;
@@ -306,6 +308,7 @@ async fn try_deliver(
     let mut replies = decision.replies;
     // The client expects no replies for recipients that a filter added.
     replies.truncate(named);
+    correspondents.record(context, &replies);
     if replies.iter().any(|reply| !reply.code.is_failure()) {
         discards.trace();
     }

@@ -98,6 +98,8 @@ table_ids! {
     TRAFFIC_SHAPING = SharedTableId(60);
     /// MTA-STS policies of other domains: `smtp/sender`.
     MTA_STS_POLICIES = SharedTableId(61);
+    /// Each account's reported and rescued senders, and its correspondents: `filter/inbound`.
+    SENDER_HISTORY = SharedTableId(69);
 }
 
 const fn ascend(ids: &[SharedTableId]) -> bool {

@@ -89,7 +89,7 @@ impl Resolve for Quiet {
 
 /// One server of the cluster.
 pub(crate) struct Front {
-    front: SmtpServer,
+    pub(crate) front: SmtpServer,
     pub(crate) service: SmtpServiceKind,
     pub(crate) filter: Arc<SpamFilter>,
     pub(crate) reports: DmarcResultCollector,
@@ -176,11 +176,13 @@ impl Rig {
         front_settings.clients = SmtpClientConfig::parse_all(&clients).unwrap();
         let reports = DmarcResultCollector::new(Arc::clone(&shared));
         let services = SpamFilterDependencies {
+            directory: Arc::new(self.twin.clone()),
             dns: Arc::clone(&self.quiet) as _,
             classifier: JunkClassifier::new(Arc::clone(&shared)),
             shared,
             hooks: Hooks::new(hooks, 1 << 20).unwrap(),
             reports: Some(reports.clone()),
+            mailstore: Arc::new(self.twin.clone()),
             blocking_pool: BlockingPool::new(2, 100),
         };
         let filter = Arc::new(SpamFilter::new(settings, &hostname, services).unwrap());

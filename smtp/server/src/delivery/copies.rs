@@ -14,13 +14,10 @@ use mailrook_store_api::{
     DeliveryRequest, MailboxRecipient, Mailstore, OperationTracker, StoreError,
     shard::{CommandRefusal, DeliveryAckConfirmation, DeliveryOutcome},
 };
-use mailrook_types::{AccountId, Flags, MailboxName, ReversePath};
+use mailrook_types::{AccountId, Flags, MailboxName};
 
 use super::{DeliveryContext, preparation::PreparedDelivery, sieve};
-use crate::{
-    junk_mailbox, metrics::count, policy, server::SmtpServerState, trace::TraceInfo,
-    transaction::AcceptedRecipient,
-};
+use crate::{junk_mailbox, metrics::count, policy, server::SmtpServerState, trace::TraceInfo};
 
 /// Result of each mailbox delivery, in the order of the [`DeliveryPlan`].
 pub(crate) type CopyOutcomes = Vec<Result<DeliveryOutcome, StoreError>>;
@@ -32,14 +29,9 @@ pub(crate) struct DeliveryPlan {
 }
 
 impl DeliveryPlan {
-    /// Plans one copy per account. `fields` are common to all copies, and follow each copy's own
-    /// fields.
-    pub(super) fn new(
-        rcpts: &[AcceptedRecipient],
-        reverse_path: &ReversePath,
-        trace: &TraceInfo<'_>,
-        fields: &[u8],
-    ) -> DeliveryPlan {
+    /// Plans one copy per account.
+    pub(super) fn new(prepared: &PreparedDelivery, trace: &TraceInfo<'_>) -> DeliveryPlan {
+        let (rcpts, reverse_path) = (&prepared.rcpts, &prepared.mail.reverse_path);
         let mut plan = DeliveryPlan {
             recipients: Vec::new(),
             copies_of_rcpt: Vec::with_capacity(rcpts.len()),
@@ -49,10 +41,12 @@ impl DeliveryPlan {
             // A copy names only its own recipient, so that others stay hidden.
             let to = &rcpt.resolved.address;
             let mut added = trace.received_field(Some(to)).into_bytes();
-            added.extend_from_slice(fields);
+            let received_len = added.len();
             let mut targets = Vec::with_capacity(rcpt.resolved.targets.len());
             for target in &rcpt.resolved.targets {
                 targets.push(*known.entry(target.account).or_insert_with(|| {
+                    added.truncate(received_len);
+                    added.extend_from_slice(prepared.fields_for(target.account));
                     plan.recipients.push(MailboxRecipient {
                         account: target.account,
                         mailbox: target.mailbox.clone(),

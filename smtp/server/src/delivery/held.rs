@@ -158,8 +158,7 @@ async fn enqueue_all(
     prepared: &PreparedDelivery,
     hold: &JobHold,
 ) -> Result<Enqueued, SmtpReply> {
-    let (sender, fields) = (&prepared.mail.reverse_path, &prepared.added_fields);
-    let mut plan = DeliveryPlan::new(&prepared.rcpts, sender, &context.trace, fields);
+    let mut plan = DeliveryPlan::new(prepared, &context.trace);
     let shared = context.shared;
     let mailstore = &*shared.dependencies.mailstore;
     mailstore.resolve_subaddresses(&mut plan.recipients).await;

@@ -164,6 +164,7 @@ pub(super) async fn enqueue(
                 account: copy.account,
                 address: account_address(account, copy, &rcpt.resolved.address),
                 is_junk: copy.instead_of.is_some(),
+                fields: prepared.fields_for(copy.account),
             })
         });
         OutgoingRecipient {

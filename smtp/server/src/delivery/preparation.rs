@@ -1,6 +1,6 @@
 //! Steps before a delivery: the filter's verdict, its changes, the checks of a submitted message, and the signatures.
 
-use std::{mem, net::IpAddr, sync::Arc};
+use std::{collections::BTreeMap, mem, net::IpAddr, sync::Arc};
 
 use bytes::Bytes;
 use mailrook_filter_api::{
@@ -62,6 +62,8 @@ pub(super) struct PreparedDelivery {
     pub(super) key: DeduplicationKey,
     /// Header fields added to all copies.
     pub(super) added_fields: Vec<u8>,
+    /// Replacements of `added_fields` for individual accounts.
+    account_fields: BTreeMap<AccountId, Vec<u8>>,
     pub(super) reverse_paths: ForwardReversePaths,
     pub(super) junk_accounts: Vec<AccountId>,
     /// True if the message is treated as spam for users on external back ends.
@@ -80,6 +82,12 @@ pub(super) struct PreparedDelivery {
 }
 
 impl PreparedDelivery {
+    /// Returns the header fields added to an account's copy.
+    pub(super) fn fields_for(&self, account: AccountId) -> &[u8] {
+        let own = self.account_fields.get(&account);
+        own.unwrap_or(&self.added_fields)
+    }
+
     /// Returns the custody of the queued copies. A trusted client may send for a local account too,
     /// but most of its mail is stored at once, so its sender is looked up only here.
     pub(super) async fn queued_custody(&self, context: &DeliveryContext<'_>) -> Custody {
@@ -248,6 +256,9 @@ pub(super) async fn prepare(
     let changed = fix_header(context, &octets, instructions.replacement.take());
     let current = changed.as_ref().unwrap_or(&octets);
     let missing = message_preparation::check_submitted_header(context, &mail, current).await?;
+    for fields in instructions.account_fields.values_mut() {
+        fields.extend_from_slice(&missing);
+    }
     let added_fields = [mem::take(&mut instructions.header_fields), missing].concat();
     let is_outgoing = has_remote_recipients(&rcpts);
     suspension::check(context, &mail.reverse_path, current, is_outgoing).await?;
@@ -294,6 +305,7 @@ pub(super) async fn prepare(
         rcpts,
         message,
         added_fields,
+        account_fields: instructions.account_fields,
         reverse_paths,
         junk_accounts: instructions.junk_accounts,
         is_junk_for_all: instructions.is_junk_for_all,

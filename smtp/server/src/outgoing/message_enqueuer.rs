@@ -5,7 +5,7 @@
 //! with a marker field against loops. Local accounts on an unreachable shard get it later, and so do
 //! users at back ends: with the original sender, and in a form that can still be delivered here.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use mailrook_store_api::{
     OutgoingMessage, StoreError, Transmission,
@@ -25,22 +25,24 @@ use crate::{
 /// Recipient for which some or all copies must be delivered by the queue.
 pub(crate) struct OutgoingRecipient<'a> {
     pub(crate) rcpt: &'a AcceptedRecipient,
-    pub(crate) deferred_copies: Vec<DeferredCopy>,
+    pub(crate) deferred_copies: Vec<DeferredCopy<'a>>,
 }
 
 /// Copy for a local account that gets the message later.
-pub(crate) struct DeferredCopy {
+pub(crate) struct DeferredCopy<'a> {
     pub(crate) account: AccountId,
     /// Address of the account. Its subaddress names the mailbox.
     pub(crate) address: Address,
     pub(crate) is_junk: bool,
+    /// Header fields added to this copy.
+    pub(crate) fields: &'a [u8],
 }
 
 /// Outgoing message that is to be enqueued for its recipients.
 pub(crate) struct MessageEnqueuer<'a> {
     pub(crate) outgoing: &'a OutgoingQueue,
     pub(crate) builder: OutgoingMessageBuilder<'a>,
-    /// Header fields added to all copies.
+    /// Header fields added to the copies for other servers.
     pub(crate) fields: &'a [u8],
     pub(crate) reverse_paths: &'a ForwardReversePaths,
     /// True if the message is treated as spam for users on external back ends.
@@ -70,7 +72,7 @@ impl MessageEnqueuer<'_> {
         let signatures = &self.builder.message.signatures;
         let abroad = [signatures.dkim.as_slice(), self.fields].concat();
         let mut sent = GroupBuilder::default();
-        let mut held = [false, true].map(|is_junk| (is_junk, GroupBuilder::default()));
+        let mut held = BTreeMap::<(bool, &[u8]), GroupBuilder>::new();
         let mut external = GroupBuilder::default();
         let mut messages = Vec::new();
         // A target that several addresses resolve to gets one copy.
@@ -82,7 +84,7 @@ impl MessageEnqueuer<'_> {
         {
             let route = &rcpt.resolved;
             for copy in deferred_copies {
-                let (_, group) = &mut held[usize::from(copy.is_junk)];
+                let group = held.entry((copy.is_junk, copy.fields)).or_default();
                 group.add(rcpt, &copy.address, Some(copy.account), &mut known);
             }
             for to in &route.external {
@@ -111,9 +113,11 @@ impl MessageEnqueuer<'_> {
             abroad.clone(),
         );
         messages.extend(self.builder.build(sent));
-        let held = held.map(|(is_junk, group)| (is_junk, group, self.fields.to_vec()));
+        let held = held
+            .into_iter()
+            .map(|((is_junk, fields), group)| (is_junk, group, fields.to_vec()));
         let external = (self.is_junk_for_all, external, abroad);
-        for (is_junk, held, fields) in held.into_iter().chain([external]) {
+        for (is_junk, held, fields) in held.chain([external]) {
             let origin = match self.provenance {
                 Some(found) => {
                     QueuedMessageOrigin::Deferred(key, MessageProvenance { is_junk, ..found })

@@ -330,9 +330,11 @@ fn spam_filter(store: &Arc<MemoryCluster>, hook: Option<HookConfig>) -> SpamFilt
         ..SpamFilterConfig::default()
     };
     let dependencies = SpamFilterDependencies {
+        directory: store.clone(),
         dns: Arc::new(sender_dns()),
         shared: store.clone(),
         classifier: JunkClassifier::new(store.clone()),
+        mailstore: store.clone(),
         hooks: Hooks::new(Vec::from_iter(hook), 1 << 20).unwrap(),
         reports: None,
         blocking_pool: BlockingPool::new(1, 100),

@@ -1,0 +1,77 @@
+//! Fixed-size summary of a text, for finding near-duplicates.
+//!
+//! This is one-permutation MinHash over pairs of adjacent words. Each pair is hashed into one of 64
+//! bins, and a bin keeps one byte of its lowest hash. The share of bins on which two sketches agree
+//! estimates the share of pairs that their texts have in common. Sketches are stored, so the hash
+//! must not change.
+
+use serde::{Deserialize, Serialize};
+
+use crate::token_hash::TextHash;
+
+const BINS: usize = 64;
+
+/// Minimum number of used bins. Unrelated people write the same short texts.
+const USED_BINS_MIN: usize = 10;
+
+/// Minimum agreement of near-duplicates. Changing every tenth word leaves about 67 %.
+const AGREEMENT_PERCENT_MIN: u32 = 55;
+
+/// Sketch of a message's visible text. An unused bin is zero. The bins are in two halves, because
+/// serde supports arrays of up to 32 items.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TextSketch([[u8; BINS / 2]; 2]);
+
+impl TextSketch {
+    /// True if the texts are nearly the same.
+    pub fn resembles(&self, other: &TextSketch) -> bool {
+        let (mut used, mut different) = (0_u8, 0_u8);
+        for (a, b) in self.0.as_flattened().iter().zip(other.0.as_flattened()) {
+            used = used.wrapping_add(u8::from((a | b) != 0));
+            different = different.wrapping_add(u8::from(a != b));
+        }
+        u32::from(used - different) * 100 >= u32::from(used) * AGREEMENT_PERCENT_MIN
+    }
+}
+
+/// Builds a [`TextSketch`] from a text's words.
+pub(crate) struct SketchBuilder {
+    lowest: [u32; BINS],
+    previous: u64,
+}
+
+impl SketchBuilder {
+    pub(crate) fn new() -> SketchBuilder {
+        SketchBuilder {
+            lowest: [u32::MAX; BINS],
+            previous: 0,
+        }
+    }
+
+    pub(crate) fn add(&mut self, word: TextHash) {
+        let pair = (self.previous.rotate_left(23) ^ word.0).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        self.previous = word.0;
+        let bin = &mut self.lowest[(pair >> 58) as usize];
+        *bin = (*bin).min((pair >> 26) as u32);
+    }
+
+    /// Returns `None` if the text is too short to be recognised.
+    pub(crate) fn finish(&self) -> Option<TextSketch> {
+        let (mut sketch, mut used) = (TextSketch([[0; BINS / 2]; 2]), 0);
+        for (bin, lowest) in sketch.0.as_flattened_mut().iter_mut().zip(self.lowest) {
+            if lowest != u32::MAX {
+                *bin = (lowest as u8).max(1);
+                used += 1;
+            }
+        }
+        (used >= USED_BINS_MIN).then_some(sketch)
+    }
+}
+
+/// Splits a text before its signature (RFC 3676 §4.3), which unrelated messages share.
+pub(crate) fn split_signature(text: &str) -> (&str, &str) {
+    const SEPARATOR: &str = "\n-- \r\n";
+    // `contains` is vectorised, unlike `find`.
+    let start = text.contains(SEPARATOR).then(|| text.find(SEPARATOR));
+    text.split_at(start.flatten().unwrap_or(text.len()))
+}
