@@ -29,7 +29,8 @@ impl MessageClassifications {
         MessageClassifications {
             site: Err(ClassificationError::TooFewMessages { junk: 0, good: 0 }),
             by_account: Vec::new(),
-            text: None, content: None,
+            text: None,
+            content: None,
         }
     }
 
@@ -50,7 +51,8 @@ impl MessageClassifications {
             return MessageClassifications {
                 site,
                 by_account: own,
-                text: None, content: None,
+                text: None,
+                content: None,
             };
         };
         let (model, tokens) = (&state.classifier, &tokens);
@@ -62,7 +64,8 @@ impl MessageClassifications {
             return MessageClassifications {
                 site,
                 by_account: own,
-                text: tokens.sketch(), content: Some(content),
+                text: tokens.sketch(),
+                content: Some(content),
             };
         }
         let each = accounts.iter().take(ACCOUNTS_CLASSIFIED_MAX);
@@ -77,7 +80,8 @@ impl MessageClassifications {
         MessageClassifications {
             site,
             by_account: own,
-            text: tokens.sketch(), content: Some(content),
+            text: tokens.sketch(),
+            content: Some(content),
         }
     }
 

@@ -7,7 +7,7 @@
 //! therefore end where a browser would end them (HTML §13.2.5), and hidden text is kept, because a
 //! mail client may still display it.
 
-use std::fmt::Write as _;
+use std::{fmt::Write as _, ops::Range};
 
 use mailrook_mime::{HtmlTag, HtmlToken, HtmlTokenizer, decode_character_reference, is_invisible};
 
@@ -22,6 +22,8 @@ pub(super) struct HtmlText {
     pub(super) hidden: String,
     /// Values of `href`, `src` and `action`.
     pub(super) links: Vec<String>,
+    /// Each `a` element, as its index in `links` and the range of its label in `text`.
+    pub(super) anchors: Vec<(usize, Range<usize>)>,
     /// Structural traits that characterise the sender.
     pub(super) traits: Vec<&'static str>,
 }
@@ -69,6 +71,7 @@ pub(super) fn read_html(markup: &str) -> HtmlText {
             HtmlToken::Tag(tag) => reader.tag(&tag, &mut tokens),
         }
     }
+    reader.close_anchor();
     reader.page
 }
 
@@ -77,6 +80,8 @@ struct HtmlReader<'a> {
     page: HtmlText,
     /// Currently open hidden element, and the nesting depth of elements with its name.
     hidden: Option<(&'a str, u32)>,
+    /// Currently open `a` element: its index in the links, and the start of its label.
+    anchor: Option<(usize, usize)>,
 }
 
 impl<'a> HtmlReader<'a> {
@@ -90,6 +95,9 @@ impl<'a> HtmlReader<'a> {
     fn tag(&mut self, tag: &HtmlTag<'a>, tokens: &mut HtmlTokenizer<'a>) {
         if !INLINE_ELEMENTS.contains(&tag.name) {
             self.current_text().push('\n');
+        }
+        if tag.name == "a" {
+            self.close_anchor();
         }
         if tag.is_end {
             return self.close(tag.name);
@@ -111,6 +119,10 @@ impl<'a> HtmlReader<'a> {
         }
         let mut hides = false;
         each_attribute(attributes, |attribute, value| match attribute {
+            "href" if name == "a" && self.anchor.is_none() => {
+                self.anchor = Some((self.page.links.len(), self.page.text.len()));
+                self.page.links.push(unescape(value));
+            }
             "href" | "src" | "action" => self.page.links.push(unescape(value)),
             "hidden" => hides = true,
             "style" => {
@@ -126,6 +138,12 @@ impl<'a> HtmlReader<'a> {
                 self.add_trait("(hidden)");
             }
             _ => {}
+        }
+    }
+
+    fn close_anchor(&mut self) {
+        if let Some((link, start)) = self.anchor.take() {
+            self.page.anchors.push((link, start..self.page.text.len()));
         }
     }
 

@@ -160,7 +160,11 @@ impl TokenCollector {
         let (envelope, root) = parse_structure(message);
         header::read_header(self, message, &envelope, &root);
         self.add_part(message, &root);
-        MessageContent { envelope, root, texts: std::mem::take(&mut self.texts) }
+        MessageContent {
+            envelope,
+            root,
+            texts: std::mem::take(&mut self.texts),
+        }
     }
 
     fn finish(&mut self) -> MessageTokens {

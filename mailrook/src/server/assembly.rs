@@ -25,6 +25,7 @@ use super::{
     outgoing::OutgoingMail,
     peer_requests, reports,
     rolling_update::RollingUpdateChecks,
+    rspamd_training,
     services::{Services, cpu_pool},
     store::StoreServices,
     verdict_counters::VerdictCounters,
@@ -40,6 +41,7 @@ pub(super) async fn running_server(
 ) -> Result<Arc<RunningServer>, String> {
     let (config, store, tls) = (options.config, &services.store, bootstrap.tls.clone());
     let filter = spam_filter(&config, services, jobs)?;
+    let rspamd_controllers = rspamd_training::start(&config, &services.bayes, jobs)?;
     let acceptors = session_acceptors(&config, tls.clone(), services, filter.as_ref());
     // Read before the first probe, so that a drained node does not report itself ready for clients
     // after a restart.
@@ -82,6 +84,7 @@ pub(super) async fn running_server(
         tracer: services.recorder.tracer(),
         audit_log: services.recorder.audit_log(),
         filter,
+        rspamd_controllers,
         verdicts: VerdictCounters::attach(&services.bayes),
         backend_transport: outgoing.map(OutgoingMail::backends),
         traffic_shaper: outgoing.map(OutgoingMail::shaper),
@@ -142,7 +145,15 @@ fn spam_filter(
     let reports = reports::start(config, dns, &services.store.client, jobs)?;
     let (tables, bayes) = (Arc::clone(&services.tables), Arc::clone(&services.bayes));
     let mailstore = Arc::clone(&services.mailstore);
-    let filter = filter::filter(config, dns, tables, mailstore, Arc::clone(&services.directory), bayes, reports)?;
+    let filter = filter::filter(
+        config,
+        dns,
+        tables,
+        mailstore,
+        Arc::clone(&services.directory),
+        bayes,
+        reports,
+    )?;
     filter::add_standing_sink(services, filter.as_deref());
     Ok(filter)
 }
@@ -169,7 +180,7 @@ fn session_acceptors(
         config,
         tls,
         smtp,
-        &services.bayes,
+        services.trainer.clone(),
         &services.tables,
         services.sieve.clone(),
         Arc::clone(&services.backends),

@@ -6,7 +6,9 @@
 use std::{collections::HashMap, fmt, sync::Arc};
 
 use futures::future::try_join;
-use mailrook_meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject};
+use mailrook_meta::{
+    PolicyChange, PolicyKey, PolicyKind, PolicySelection, PolicySubject, meta_list,
+};
 use mailrook_mime::fold_char;
 use mailrook_types::AccountId;
 use serde::{Deserialize, Serialize};
@@ -14,7 +16,7 @@ use thiserror::Error;
 use unicode_normalization::{UnicodeNormalization, char::is_combining_mark};
 
 use crate::{
-    AccountDirectory, StoreError,
+    AccountDirectory, DirectoryCalls, StoreError,
     policies::{self, Policy, PolicyCache, Stored},
 };
 
@@ -60,6 +62,10 @@ pub struct DisplayNames {
     own: Arc<NamesByAccount>,
     ldap: Arc<NamesByAccount>,
 }
+
+/// Value that changes whenever a display name does.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NamesVersion([Option<Vec<u8>>; 2]);
 
 type NamesByAccount = HashMap<AccountId, DisplayName>;
 
@@ -173,6 +179,26 @@ impl DisplayNames {
     }
 }
 
+impl NamesVersion {
+    /// Reads the current version, which is local under a directory lease.
+    pub async fn read(directory: &dyn AccountDirectory) -> Result<NamesVersion, StoreError> {
+        let own = directory
+            .setting(&DisplayName::KIND.version_setting())
+            .await?;
+        let ldap = directory.setting(&LdapName::KIND.version_setting()).await?;
+        Ok(NamesVersion([own, ldap]))
+    }
+}
+
+/// Visits all names, holding one page at a time. Of an account's two names, the later one applies.
+pub async fn for_each_name(
+    directory: &dyn AccountDirectory,
+    mut visit: impl FnMut(AccountId, DisplayName) + Send,
+) -> Result<(), StoreError> {
+    visit_records::<DisplayName>(directory, Some, &mut visit).await?;
+    visit_records(directory, LdapName::into_name, &mut visit).await
+}
+
 /// Removes case and accents from a name, an address or a search text, so that `muller` finds
 /// `Müller`.
 pub fn fold(text: &str) -> String {
@@ -191,6 +217,27 @@ fn index<P>(records: Vec<Stored<P>>, name_of: fn(P) -> Option<DisplayName>) -> N
             _ => None,
         });
     named.collect()
+}
+
+async fn visit_records<P: Policy>(
+    directory: &dyn AccountDirectory,
+    name_of: fn(P) -> Option<DisplayName>,
+    visit: &mut (impl FnMut(AccountId, DisplayName) + Send),
+) -> Result<(), StoreError> {
+    let setting = P::KIND.version_setting();
+    if directory.setting(&setting).await?.is_none() {
+        return Ok(());
+    }
+    let mut records = directory.list(meta_list::policies(PolicySelection::Kind(P::KIND)));
+    while let Some(record) = records.next_record().await? {
+        let record = Stored::<P>::try_from(record)?;
+        if let PolicySubject::Account(account) = record.key.owner
+            && let Some(name) = name_of(record.value)
+        {
+            visit(account, name);
+        }
+    }
+    Ok(())
 }
 
 async fn read_record<P: Policy>(

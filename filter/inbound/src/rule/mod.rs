@@ -7,6 +7,7 @@
 pub(crate) mod authentication;
 pub(crate) mod classification;
 pub(crate) mod client;
+pub(crate) mod content;
 pub(crate) mod dmarc;
 pub(crate) mod dns_lists;
 pub(crate) mod header;

@@ -1,0 +1,110 @@
+//! Rule against advance-fee fraud, which is sent from a stolen account and collects its replies at
+//! a free provider.
+
+use mailrook_types::HeaderAddress;
+
+use super::{CORROBORATION, ContentFacts, EXPLAINED, Matches, is_within, organisation};
+use crate::SpamScore;
+
+/// Leaves room for a web form whose mail is not authenticated.
+const REPLY_TO_FREEMAIL: SpamScore = SpamScore(30);
+
+/// Free providers with a domain in many countries.
+const FREE_BRANDS: &[&str] = &[
+    "aol", "gmx", "hotmail", "live", "outlook", "yahoo", "yandex",
+];
+
+/// Other free providers, separated by spaces.
+const FREE_DOMAINS: &str = "126.com 163.com accountant.com aim.com aliyun.com bk.ru \
+    consultant.com daum.net email.com europe.com financier.com foxmail.com gmail.com \
+    googlemail.com hanmail.net icloud.com inbox.lv inbox.ru laposte.net libero.it list.ru \
+    mail.com mail.ru me.com msn.com naver.com onet.pl pm.me post.com proton.me protonmail.com \
+    qq.com rambler.ru rediffmail.com rocketmail.com seznam.cz sina.com tuta.com tuta.io \
+    tutamail.com tutanota.com ukr.net usa.com web.de wp.pl ya.ru yeah.net ymail.com zoho.com \
+    zohomail.com zohomail.eu";
+
+/// Ways to write a million or a large round number.
+const LARGE_SUMS: &[&str] = &[
+    "00,000",
+    "00.000",
+    "million",
+    "millón",
+    "millones",
+    "milhões",
+    "milion",
+    "miljoen",
+    "миллион",
+];
+
+/// Scores a `Reply-To` at a free provider.
+pub(super) fn score(facts: &ContentFacts<'_>, matches: &mut Matches) {
+    let Some(address) = free_address(facts) else {
+        return;
+    };
+    // Lists that rewrite `From` put the author here, as do newsletter services.
+    if facts.is_bulk() {
+        return;
+    }
+    let is_undisclosed = has_undisclosed_recipients(facts);
+    let has_sum = |text: &str| LARGE_SUMS.iter().any(|sum| text.contains(*sum));
+    // A contact form is addressed to the site, and names it or quotes the visitor's address.
+    let names_site = facts.recipients.iter().any(|recipient| {
+        let domain = recipient.domain.as_str();
+        is_within(facts.author_domain, domain) || facts.texts().any(|text| text.contains(domain))
+    });
+    let is_form = names_site || facts.quotes(&address) || super::sender::is_relayed(facts);
+    if is_form && !is_undisclosed {
+        return matches.add("REPLY_TO_FREEMAIL", EXPLAINED);
+    }
+    matches.add("REPLY_TO_FREEMAIL", REPLY_TO_FREEMAIL);
+    if is_undisclosed {
+        matches.add("UNDISCLOSED_RECIPIENTS", CORROBORATION);
+    }
+    if facts.texts().any(has_sum) {
+        matches.add("LARGE_SUM", CORROBORATION);
+    }
+}
+
+/// Returns an address in `Reply-To` that is at a free provider. One with the author's local part
+/// is taken for the author's own.
+pub(super) fn free_address(facts: &ContentFacts<'_>) -> Option<String> {
+    let envelope = &facts.content.envelope;
+    let author = envelope.from.first()?;
+    let text = |part: &[u8]| String::from_utf8_lossy(part).to_lowercase();
+    let addresses = envelope.reply_to.iter();
+    let mut others = addresses.filter(|other| !has_same_local_part(other, author));
+    others.find_map(|other| {
+        let (local, domain) = (other.mailbox.as_deref()?, text(other.host.as_deref()?));
+        is_free_provider(&domain).then(|| format!("{}@{domain}", text(local)))
+    })
+}
+
+/// True if `To` and `Cc` name nobody but the sender.
+fn has_undisclosed_recipients(facts: &ContentFacts<'_>) -> bool {
+    let envelope = &facts.content.envelope;
+    let is_sender = |named: &HeaderAddress| {
+        let mut senders = envelope
+            .from
+            .first()
+            .into_iter()
+            .chain(envelope.reply_to.first());
+        senders.any(|sender| sender.host == named.host && has_same_local_part(sender, named))
+    };
+    // Forms often use the recipient's address in `From` too.
+    let mut recipients = facts.recipients.iter();
+    let mut named = envelope.to.iter().chain(&envelope.cc);
+    !recipients.any(|recipient| recipient.domain.as_str() == facts.author_domain)
+        && named.all(|named| named.host.is_none() || is_sender(named))
+}
+
+fn has_same_local_part(one: &HeaderAddress, other: &HeaderAddress) -> bool {
+    let both = one.mailbox.as_deref().zip(other.mailbox.as_deref());
+    both.is_some_and(|(one, other)| one.eq_ignore_ascii_case(other))
+}
+
+/// True if anybody can get an address in this lower-case domain.
+fn is_free_provider(domain: &str) -> bool {
+    let brand = domain.split('.').next().unwrap_or_default();
+    (FREE_BRANDS.contains(&brand) && organisation(domain) == domain)
+        || (FREE_DOMAINS.contains(domain) && FREE_DOMAINS.split(' ').any(|free| free == domain))
+}

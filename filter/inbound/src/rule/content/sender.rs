@@ -1,0 +1,107 @@
+//! Rules for outside senders who pose as the recipient's organisation.
+
+use mailrook_mime::decode_header;
+use mailrook_types::Address;
+
+use super::{
+    CORROBORATION, ContentFacts, EXPLAINED, Matches, link, names_domain, organisation, reply_to,
+};
+use crate::{
+    SpamScore,
+    colleagues::{ColleagueIndex, name_key},
+    confusable::{fold_confusables, skeleton},
+};
+
+/// Score for the recipient's domain in the display name.
+const FROM_NAME_OUR_DOMAIN: SpamScore = SpamScore(35);
+
+/// Score for a colleague's name. Namesakes and private addresses match too.
+const FROM_NAME_COLLEAGUE: SpamScore = SpamScore(15);
+
+/// Score for a domain that resembles the recipient's, as some do by chance.
+const FROM_LOOKALIKE_DOMAIN: SpamScore = SpamScore(15);
+
+/// Minimum length of a label for one typing error to count. Shorter ones have many honest neighbours.
+const TYPO_LABEL_BYTES_MIN: usize = 6;
+
+/// Scores the display name and the domain of `From`.
+pub(super) fn score(facts: &ContentFacts<'_>, colleagues: &ColleagueIndex, matches: &mut Matches) {
+    let name = display_name(facts);
+    let folded = fold_confusables(&name);
+    let key = if colleagues.is_empty() {
+        None
+    } else {
+        name_key(&name)
+    };
+    for recipient in &facts.recipients {
+        let ours = organisation(recipient.domain.as_str());
+        // Forgery of the domain itself has a rule of its own.
+        if ours == facts.author_organisation {
+            continue;
+        }
+        if is_lookalike(facts, ours) {
+            matches.add("FROM_LOOKALIKE_DOMAIN", FROM_LOOKALIKE_DOMAIN);
+        }
+        if key.is_some_and(|key| colleagues.contains(&recipient.domain, key)) && !is_relayed(facts)
+        {
+            matches.add("FROM_NAME_COLLEAGUE", FROM_NAME_COLLEAGUE);
+        }
+        if names_domain(&folded, ours) && !is_relayed(facts) {
+            score_domain_as_name(facts, recipient, ours, matches);
+        }
+    }
+}
+
+/// True if a list or service openly writes in somebody's name.
+pub(super) fn is_relayed(facts: &ContentFacts<'_>) -> bool {
+    let name = display_name(facts).to_lowercase();
+    name.contains(" via ") || name.contains("(via ") || facts.has_field("List-Id")
+}
+
+fn display_name(facts: &ContentFacts<'_>) -> String {
+    let author = facts.content.envelope.from.first();
+    let name = author.and_then(|author| author.name.as_deref());
+    name.map(decode_header).unwrap_or_default()
+}
+
+fn score_domain_as_name(
+    facts: &ContentFacts<'_>,
+    recipient: &Address,
+    ours: &str,
+    matches: &mut Matches,
+) {
+    // The site's own blog, contact form or newsletter, sent by a provider.
+    if link::leads_to(facts, ours) || reply_to::free_address(facts).is_some() || facts.is_bulk() {
+        return matches.add("FROM_NAME_OUR_DOMAIN", EXPLAINED);
+    }
+    matches.add("FROM_NAME_OUR_DOMAIN", FROM_NAME_OUR_DOMAIN);
+    if link::are_all_foreign(facts) && facts.quotes(&recipient.to_string().to_lowercase()) {
+        matches.add("RECIPIENT_QUOTED", CORROBORATION);
+    }
+}
+
+/// True for `examp1e.org`, `exampel.org` and `example.org.evil.test`. The same label under another
+/// suffix often has the same owner.
+fn is_lookalike(facts: &ContentFacts<'_>, ours: &str) -> bool {
+    let (our_label, their_label) = (first_label(ours), first_label(facts.author_organisation));
+    if our_label == their_label {
+        return false;
+    }
+    let rest = facts.author_domain.strip_prefix(ours);
+    rest.is_some_and(|rest| rest.starts_with(['.', '-']))
+        || label_skeleton(our_label) == label_skeleton(their_label)
+        || (our_label.len() >= TYPO_LABEL_BYTES_MIN
+            && our_label.len().abs_diff(their_label.len()) <= 1
+            && strsim::osa_distance(our_label, their_label) == 1)
+}
+
+fn first_label(domain: &str) -> &str {
+    domain.split('.').next().unwrap_or_default()
+}
+
+fn label_skeleton(label: &str) -> String {
+    let decoded = label
+        .strip_prefix("xn--")
+        .and_then(idna::punycode::decode_to_string);
+    skeleton(decoded.as_deref().unwrap_or(label))
+}
