@@ -14,6 +14,7 @@
 //! `mailrook` binary and talks to it through the admin socket.
 
 mod answers;
+mod blocklists;
 mod certificate;
 mod configuration;
 mod console;
@@ -38,6 +39,7 @@ use std::{
 };
 
 use answers::{InvalidAnswer, ServiceAddress};
+use blocklists::Blocklist;
 use certificate::CertificateSource;
 use clap::Args;
 use configuration::{ConfigurationSettings, ExistingConfiguration};
@@ -133,6 +135,10 @@ pub struct SetupArgs {
     /// configuration; none leaves the console off without asking
     #[arg(long, value_name = "ADDRESS", num_args = 0..=1, default_missing_value = console::DEFAULT_ADDRESS, value_parser = ConsoleAddress::parse)]
     console: Option<ConsoleAddress>,
+    /// DNS blocklists to query, also in an existing configuration; none adds none without asking.
+    /// Spamhaus is free only for low-volume, non-commercial use; --dry-run shows the terms
+    #[arg(long, value_name = "NAME", value_enum, value_delimiter = ',')]
+    blocklist: Vec<Blocklist>,
     /// DNS resolver (default: the system's)
     #[arg(long, value_name = "ADDRESS")]
     dns_server: Vec<String>,
@@ -425,6 +431,7 @@ impl Setup<'_> {
                 .map_err(|refusal| CliError::Refused(refusal.to_string()))?;
             self.add_console(&mut planned, address)?;
         }
+        self.add_blocklists(&mut planned, &arguments.blocklist)?;
         if self.token.is_none() && (arguments.account.is_some() || arguments.domain.is_some()) {
             planned.account = Some(self.first_account(&planned.config.hostname)?);
         }
@@ -465,6 +472,12 @@ impl Setup<'_> {
         if let Some(token) = &self.token {
             self.add_shared_settings(&mut planned, token)?;
         }
+        // A joining node has the cluster's blocklists.
+        let chosen = match self.arguments.blocklist.as_slice() {
+            [] if has_prompted && self.token.is_none() => blocklists::offer(),
+            chosen => chosen.to_vec(),
+        };
+        self.add_blocklists(&mut planned, &chosen)?;
         Ok(planned)
     }
 
@@ -505,11 +518,7 @@ impl Setup<'_> {
         address: &ListenAddress,
     ) -> Result<(), CliError> {
         let path = self.path.display();
-        if planned.file == FileChange::Kept {
-            planned.text = std::fs::read_to_string(&self.path)
-                .map_err(|error| CliError::Refused(format!("cannot read {path}: {error}")))?;
-            planned.file = FileChange::Amended;
-        }
+        self.load_for_amendment(planned)?;
         planned.text = console::enabled_in(&planned.text, address);
         planned.config = configuration::parse(&planned.text, &self.path).map_err(|error| {
             CliError::Refused(format!(
@@ -517,6 +526,41 @@ impl Setup<'_> {
                  --console, or set `listen_tls` in [admin] by hand"
             ))
         })?;
+        Ok(())
+    }
+
+    /// Adds the chosen blocklists that the configuration lacks.
+    fn add_blocklists(
+        &self,
+        planned: &mut PlannedConfiguration,
+        chosen: &[Blocklist],
+    ) -> Result<(), CliError> {
+        let tables = blocklists::missing_tables(chosen, &planned.config);
+        if tables.is_empty() {
+            return Ok(());
+        }
+        self.load_for_amendment(planned)?;
+        planned.text += &tables;
+        planned.config = configuration::parse(&planned.text, &self.path).map_err(|error| {
+            CliError::Refused(format!(
+                "cannot add the blocklists to {} ({error}); add them to `filter.list` by hand",
+                self.path.display()
+            ))
+        })?;
+        for terms in blocklists::terms(chosen) {
+            self.say(&format!("Use the blocklist {terms}"));
+        }
+        Ok(())
+    }
+
+    /// Reads the text of a file that was to be kept.
+    fn load_for_amendment(&self, planned: &mut PlannedConfiguration) -> Result<(), CliError> {
+        let path = self.path.display();
+        if planned.file == FileChange::Kept {
+            planned.text = std::fs::read_to_string(&self.path)
+                .map_err(|error| CliError::Refused(format!("cannot read {path}: {error}")))?;
+            planned.file = FileChange::Amended;
+        }
         Ok(())
     }
 
@@ -820,6 +864,10 @@ fn differing_option(arguments: &SetupArgs, config: &Config, is_root: bool) -> Op
         .collect();
     // Each option is paired with true if it is absent or agrees with the configuration.
     let options = [
+        (
+            "--blocklist",
+            !arguments.blocklist.contains(&Blocklist::None) || config.filter.list.is_empty(),
+        ),
         (
             "--console",
             arguments.console.iter().all(|console| console.fits(config)),

@@ -119,14 +119,20 @@ fn is_yes(answer: &str) -> bool {
 /// Asks a yes/no question with a timeout, so that scripts that answer only the required prompts
 /// still finish.
 pub fn accepts_offer(question: &str) -> bool {
+    is_yes(&answer_to_offer(question))
+}
+
+/// Like [`accepts_offer`], but returns the answer, which is empty if none arrives.
+pub fn answer_to_offer(question: &str) -> String {
     let _ = write!(io::stderr(), "{question} [no]: ");
     if !wait_for_input(&io::stdin(), OFFER_TIMEOUT) {
         let _ = writeln!(io::stderr(), "no (timed out)");
-        return false;
+        return String::new();
     }
     let mut line = String::new();
     let mut input = io::stdin().lock().take(ANSWER_BYTES_MAX);
-    input.read_line(&mut line).is_ok() && is_yes(&line)
+    let _ = input.read_line(&mut line);
+    line
 }
 
 /// True if input arrives in time. Reads nothing, because a pending read would take the answer to

@@ -13,7 +13,7 @@ use mailrook_config::{self, Config, DEFAULT_PATH};
 use mailrook_types::{Address, Domain};
 use serde::Serialize;
 
-use super::{certificate::for_shell, console};
+use super::{blocklists, certificate::for_shell, console};
 
 /// `mailrook doctor` checks to omit from the report, which already lists these records as still to
 /// be published.
@@ -93,6 +93,7 @@ impl SetupReport {
         if let Some(account) = &self.account {
             text += &self.trial(account, config);
         }
+        text += &blocklists::instructions(config, &self.program());
         text += &console::instructions(config, &self.program(), self.account.as_ref());
         if let (Some(domain), false) = (&self.domain, self.records.is_empty()) {
             let _ = write!(

@@ -21,6 +21,9 @@ const WITHHELD: [&str; 5] = [
     "outgoing.route.source_addresses",
 ];
 
+/// Zones of the DNS lists that `setup` offers, which embed no secret.
+const PUBLIC_ZONES: [&str; 3] = ["bl.spamcop.net", "dbl.spamhaus.org", "zen.spamhaus.org"];
+
 /// Settings for a joining node, sent as TOML. Fields may only be added.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -56,7 +59,9 @@ impl SharedSettings {
                 continue;
             }
             let is_unset = value.as_array().is_some_and(Vec::is_empty);
-            if (WITHHELD.contains(&name.as_str()) && !is_unset)
+            let mut zones = config.filter.list.iter().map(|list| list.zone.as_str());
+            let is_public = name == "filter.list" && zones.all(|zone| PUBLIC_ZONES.contains(&zone));
+            if (WITHHELD.contains(&name.as_str()) && !is_unset && !is_public)
                 || config.cluster.may_differ.contains(&name)
                 || has_url_secret(&value)
             {

@@ -37,6 +37,7 @@ ANSWERS = {
     "First account": "alice@example.org",
     "(Password for|Repeat the password|Enter host password)": "correct horse",
     "Enable the web admin console": "no",
+    "Use DNS blocklists": "no",
     r"\[y/N": "y",
 }
 # Placeholder: the command that prints its value, and the value's pattern.
