@@ -28,6 +28,7 @@ mod stall;
 mod time;
 mod uid;
 mod uid_set;
+mod usual_names;
 
 pub use address::{Address, AddressError, Domain, LocalPart, ReversePath};
 pub use address_pattern::{AddressPattern, RewriteTarget};

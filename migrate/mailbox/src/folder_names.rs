@@ -16,77 +16,6 @@ const SUFFIX_LEN_MAX: usize = 24;
 /// First level of the IMAP namespace for shared folders.
 const RESERVED: &str = "Other Users";
 
-/// Usual names of folders with a special use, in lower case, the most common first.
-const USUAL_NAMES: [(SpecialUse, &[&str]); 5] = [
-    (
-        SpecialUse::Archive,
-        &[
-            "archive", "archives", "archiv", "archivo", "archivio", "archief",
-        ],
-    ),
-    (
-        SpecialUse::Drafts,
-        &[
-            "drafts",
-            "draft",
-            "entwürfe",
-            "brouillons",
-            "borradores",
-            "bozze",
-            "concepten",
-            "rascunhos",
-        ],
-    ),
-    (
-        SpecialUse::Junk,
-        &[
-            "junk",
-            "spam",
-            "junk e-mail",
-            "junk email",
-            "junk-e-mail",
-            "courrier indésirable",
-            "correo no deseado",
-            "posta indesiderata",
-        ],
-    ),
-    (
-        SpecialUse::Sent,
-        &[
-            "sent",
-            "sent items",
-            "sent messages",
-            "sent mail",
-            "sent-mail",
-            "gesendet",
-            "gesendete elemente",
-            "gesendete objekte",
-            "envoyés",
-            "éléments envoyés",
-            "enviados",
-            "elementos enviados",
-            "posta inviata",
-            "verzonden items",
-        ],
-    ),
-    (
-        SpecialUse::Trash,
-        &[
-            "trash",
-            "deleted items",
-            "deleted messages",
-            "papierkorb",
-            "gelöschte elemente",
-            "corbeille",
-            "éléments supprimés",
-            "papelera",
-            "cestino",
-            "prullenbak",
-            "lixeira",
-        ],
-    ),
-];
-
 /// Encoding of a source's folder names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NameEncoding {
@@ -179,7 +108,7 @@ pub fn map_folders(folders: &[ForeignFolder], encoding: NameEncoding) -> Vec<Map
             mapped[at].renamed = Some(RenameReason::Collision);
         }
     }
-    for (special_use, usual_names) in USUAL_NAMES {
+    for (special_use, usual_names) in SpecialUse::USUAL_NAMES {
         // A special use that the source declares beats one guessed from the name.
         let ranked = order
             .iter()

@@ -1,0 +1,97 @@
+//! Names that clients and other servers give to special-use mailboxes.
+
+use crate::SpecialUse;
+
+impl SpecialUse {
+    /// Usual names of folders with a special use, in lower case, the most common first.
+    pub const USUAL_NAMES: [(SpecialUse, &'static [&'static str]); 5] = [
+        (
+            SpecialUse::Archive,
+            &[
+                "archive", "archives", "archiv", "archivo", "archivio", "archief",
+            ],
+        ),
+        (
+            SpecialUse::Drafts,
+            &[
+                "drafts",
+                "draft",
+                "entwürfe",
+                "brouillons",
+                "borradores",
+                "bozze",
+                "concepten",
+                "rascunhos",
+            ],
+        ),
+        (
+            SpecialUse::Junk,
+            &[
+                "junk",
+                "spam",
+                "junk e-mail",
+                "junk email",
+                "junk-e-mail",
+                "courrier indésirable",
+                "correo no deseado",
+                "posta indesiderata",
+                "junk mail",
+                "bulk mail",
+                "spamverdacht",
+                "indésirables",
+                "pourriel",
+                "ongewenste e-mail",
+                "lixo eletrônico",
+                "skräppost",
+                "спам",
+                "迷惑メール",
+                "垃圾邮件",
+            ],
+        ),
+        (
+            SpecialUse::Sent,
+            &[
+                "sent",
+                "sent items",
+                "sent messages",
+                "sent mail",
+                "sent-mail",
+                "gesendet",
+                "gesendete elemente",
+                "gesendete objekte",
+                "envoyés",
+                "éléments envoyés",
+                "enviados",
+                "elementos enviados",
+                "posta inviata",
+                "verzonden items",
+            ],
+        ),
+        (
+            SpecialUse::Trash,
+            &[
+                "trash",
+                "deleted items",
+                "deleted messages",
+                "papierkorb",
+                "gelöschte elemente",
+                "corbeille",
+                "éléments supprimés",
+                "papelera",
+                "cestino",
+                "prullenbak",
+                "lixeira",
+                "gelöschte objekte",
+                "elementos eliminados",
+                "posta eliminata",
+                "verwijderde items",
+                "itens excluídos",
+                "papperskorgen",
+                "kosz",
+                "корзина",
+                "ゴミ箱",
+                "已删除邮件",
+            ],
+        ),
+    ];
+}
