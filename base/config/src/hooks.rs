@@ -42,6 +42,14 @@ settings! {
         on_failure: HookFailureConfig = "accept", choice(FAILING), agree(Front);
         /// File that contains only the password, for rspamd only.
         password_file: Option<PathBuf>, path, example("/etc/mailrook/rspamd-password");
+        /// Address of rspamd's controller, which then learns the mail that users report or rescue,
+        /// and that of `mailrook bayes train`. Also for rspamd as a milter.
+        controller: Option<HookAddressConfig>, parsed_string(HookAddressConfig::parse),
+            example("127.0.0.1:11334");
+        /// File that contains only the controller's `enable_password`. Without it, `password_file`
+        /// is used.
+        controller_password_file: Option<PathBuf>, path,
+            example("/etc/mailrook/rspamd-controller-password");
     }
 }
 
@@ -63,6 +71,12 @@ pub struct HookConfig {
     /// File containing the rspamd password.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password_file: Option<PathBuf>,
+    /// Address of rspamd's controller.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub controller: Option<HookAddressConfig>,
+    /// File containing the controller's password.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub controller_password_file: Option<PathBuf>,
 }
 
 /// Protocol of a filter.
@@ -217,6 +231,8 @@ fn read_hook(entry: &TableReader<'_, '_>, line: usize) -> Option<HookConfig> {
         timeout,
         on_failure,
         password_file,
+        controller,
+        controller_password_file,
     } = HookKeys::read(entry);
     for (name, example) in [("kind", "\"milter\""), ("address", "\"127.0.0.1:8891\"")] {
         if entry.line_of(name).is_none() {
@@ -232,6 +248,11 @@ fn read_hook(entry: &TableReader<'_, '_>, line: usize) -> Option<HookConfig> {
         let text = "hook.password_file requires kind = \"rspamd\"; remove it";
         entry.reader.report(entry.line_of("password_file"), text);
     }
+    if controller_password_file.is_some() && entry.line_of("controller").is_none() {
+        let text = "hook.controller_password_file requires hook.controller; for example, \
+                    controller = \"127.0.0.1:11334\"";
+        entry.reader.report(Some(line), text);
+    }
     let address = address?;
     Some(HookConfig {
         kind: kind?,
@@ -241,6 +262,8 @@ fn read_hook(entry: &TableReader<'_, '_>, line: usize) -> Option<HookConfig> {
         timeout,
         on_failure,
         password_file,
+        controller,
+        controller_password_file,
     })
 }
 
@@ -298,7 +321,8 @@ mod tests {
         let config = parse(
             "[[hook]]\nkind = \"milter\"\naddress = \"unix:/run/a.sock\"\n\
              [[hook]]\nkind = \"rspamd\"\naddress = \"[::1]:11333\"\nname = \"r\"\napplies_to = [\"submission\", \"inbound\"]\n\
-             timeout = \"5s\"\non_failure = \"defer\"\npassword_file = \"secret\"\n",
+             timeout = \"5s\"\non_failure = \"defer\"\npassword_file = \"secret\"\n\
+             controller = \"[::1]:11334\"\ncontroller_password_file = \"enable\"\n",
         )
         .unwrap();
         let [first, second] = [0, 1].map(|n| &config.hook[n]);

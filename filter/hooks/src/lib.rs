@@ -6,7 +6,7 @@
 //!
 //! - `milter` implements the milter protocol: `session` is the state machine without I/O, and `connection` does the
 //!   I/O.
-//! - `rspamd` sends HTTP requests, and `rspamd_reply` parses the replies.
+//! - `rspamd` sends HTTP requests, and `rspamd_reply` parses the replies. [`RspamdController`] trains rspamd.
 //! - `participant` holds one hook's state in an SMTP session, and enforces its timeout.
 //! - `circuit_breaker` skips hooks that do not respond.
 //! - `message` splits a message into fields and body, and applies changes.
@@ -38,6 +38,7 @@ mod tests;
 
 pub use envelope::{HookClientInfo, HookTlsInfo, MailFrom, RcptTo};
 pub use hooks::{HookSession, HookStatus, Hooks};
+pub use rspamd::RspamdController;
 pub use setup_error::HookSetupError;
 pub use verdict::{CombinedChanges, CombinedVerdict, HookNote, RecipientChange};
 

@@ -168,6 +168,8 @@ pub(crate) fn milter_at(place: &HookAddressConfig) -> HookConfig {
         applies_to: vec![HookMailSource::Inbound],
         timeout: TimeSpan(Duration::from_secs(20)),
         password_file: None,
+        controller: None,
+        controller_password_file: None,
         on_failure: HookFailureConfig::Accept,
     }
 }

@@ -17,10 +17,10 @@ use mailrook_config::{
 };
 use mailrook_hooks::{
     CombinedChanges, CombinedVerdict, HookClientInfo, HookNote, HookSession, Hooks, MailFrom,
-    RcptTo, RecipientChange,
+    RcptTo, RecipientChange, RspamdController,
 };
 use mailrook_smtp_proto::NotifyParameter;
-use mailrook_types::{Address, Domain, ReversePath};
+use mailrook_types::{Address, Domain, ReversePath, TrainingLabel};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tempfile::TempDir;
 use tokio::{
@@ -103,6 +103,8 @@ impl Peer {
             applies_to: vec![HookMailSource::Inbound],
             timeout: TimeSpan(Duration::from_secs(20)),
             password_file: None,
+            controller: None,
+            controller_password_file: None,
             on_failure: HookFailureConfig::Defer,
         }
     }
@@ -265,8 +267,16 @@ async fn libmilter_hears_and_changes_everything() {
 }
 
 async fn start_rspamd() -> Peer {
+    start_rspamd_with("").await
+}
+
+async fn start_rspamd_with(more: &str) -> Peer {
     let dir = tempfile::tempdir().unwrap();
-    write(&dir, "conf", include_str!("peers/rspamd.conf"));
+    write(
+        &dir,
+        "conf",
+        &[include_str!("peers/rspamd.conf"), more].concat(),
+    );
     write(&dir, "rules.lua", include_str!("peers/rules.lua"));
     write(&dir, "tld", "test\n");
     let conf = dir.path().join("conf").display().to_string();
@@ -369,5 +379,54 @@ async fn what_is_stopped_is_not_asked_until_it_goes_on() {
             let settled = timeout(Duration::from_secs(60), settled).await;
             assert!(settled.is_ok(), "{:?}", peer.log());
         }
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs --system"]
+async fn rspamd_learns_a_report_and_its_correction() {
+    let address = std::net::TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
+    let address = address.unwrap();
+    let more = include_str!("peers/controller.conf").replace("@PORT@", &address.port().to_string());
+    let peer = start_rspamd_with(&more).await;
+    let password = peer.dir.path().join("password");
+    fs::write(&password, "wrong\n").unwrap();
+    let settings = HookConfig {
+        controller: Some(address.into()),
+        controller_password_file: Some(password.clone()),
+        ..peer.settings(HookProtocolConfig::Rspamd)
+    };
+    let controller = RspamdController::new(&settings).unwrap().unwrap();
+    let long = Bytes::from_static(
+        b"Subject: offer\r\n\r\nalpha bravo charlie delta echo foxtrot golf hotel india juliet kilo lima mike november\r\n",
+    );
+    let short = Bytes::from_static(b"Subject: x\r\n\r\nhi\r\n");
+    let steps = async {
+        controller.learn(TrainingLabel::Junk, long.clone()).await;
+        while !(controller.last_failure()).is_some_and(|why| why.starts_with("HTTP status 40")) {
+            sleep(Duration::from_millis(20)).await;
+        }
+        fs::write(&password, "secret\n").unwrap();
+        mailrook_net::load_secret(&password).unwrap();
+        for (label, message) in [
+            (TrainingLabel::Junk, &long),
+            (TrainingLabel::Good, &long),
+            (TrainingLabel::Good, &long),
+            (TrainingLabel::Junk, &short),
+        ] {
+            controller.learn(label, message.clone()).await;
+            while !controller.is_idle() {
+                sleep(Duration::from_millis(20)).await;
+            }
+            assert_eq!(controller.last_failure(), None, "{}", peer.log());
+        }
+    };
+    tokio::select! {
+        () = controller.run() => unreachable!(),
+        done = timeout(Duration::from_secs(60), steps) => assert!(done.is_ok(), "{}", peer.log()),
+    }
+    // The repeats show what rspamd has learnt.
+    for repeat in ["already learned as spam", "already learned as ham"] {
+        assert!(peer.log().contains(repeat), "{}", peer.log());
     }
 }

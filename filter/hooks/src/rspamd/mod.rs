@@ -3,6 +3,7 @@
 //! Replies are handled as in rspamd's own milter proxy, so that a site can migrate from Postfix
 //! without changing its rules.
 
+mod controller;
 mod rspamd_reply;
 
 use std::{path::PathBuf, time::Duration};
@@ -20,6 +21,7 @@ use crate::{
     message::{EditableMessage, MessageEdit},
 };
 
+pub use controller::RspamdController;
 pub use rspamd_reply::{HookVerdict, parse_reply};
 
 /// Maximum reply size. A reply lists the symbols and all addresses and URLs of a message.

@@ -35,6 +35,8 @@ pub(super) async fn milter(answers: Answers) -> HookConfig {
         applies_to: vec![HookMailSource::Inbound],
         timeout: TimeSpan(Duration::from_secs(20)),
         password_file: None,
+        controller: None,
+        controller_password_file: None,
         on_failure: HookFailureConfig::Defer,
     }
 }

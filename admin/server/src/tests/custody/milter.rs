@@ -33,6 +33,8 @@ pub fn start() -> HookConfig {
         timeout: TimeSpan(Duration::from_secs(20)),
         on_failure: HookFailureConfig::Defer,
         password_file: None,
+        controller: None,
+        controller_password_file: None,
     }
 }
 
