@@ -12,6 +12,9 @@ pub struct BayesTrainingMessage {
     pub digest: BlobHash,
     /// Tokens in the format of `MessageTokens::to_text`.
     pub tokens: String,
+    /// The message or its start, in Base64. Without it, only the built-in classifier learns.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub content: Option<String>,
 }
 
 /// Size of the spam classifier's training data.

@@ -6,6 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use base64::{Engine, engine::general_purpose::STANDARD};
 use clap::{Args, Subcommand};
 use mailrook_admin_api::{
     AdminClient, AdminRequest, BayesClassification, BayesStatistics, BayesTrainingMessage, Pages,
@@ -22,6 +23,12 @@ use super::{
 
 /// Messages per training request. Twenty messages yield at most half a megabyte of tokens.
 const MESSAGES_AT_ONCE: usize = 20;
+
+/// Part of a message that is sent beside its tokens. The rest is usually attachments.
+const CONTENT_BYTES_MAX: usize = 256 << 10;
+
+/// Encoded content at which a request is sent early, so that it stays under the server's 2 MiB.
+const REQUEST_CONTENT_BYTES: usize = 900_000;
 
 /// Number of most significant tokens that `score` shows.
 const CLUES_SHOWN: usize = 20;
@@ -296,8 +303,11 @@ async fn learn_files(
             messages.push(BayesTrainingMessage {
                 digest: BlobHash(*blake3::hash(message).as_bytes()),
                 tokens: MessageTokens::from_message(message).training_text(),
+                content: Some(STANDARD.encode(&message[..message.len().min(CONTENT_BYTES_MAX)])),
             });
-            if messages.len() == MESSAGES_AT_ONCE {
+            let contents = messages.iter().filter_map(|one| one.content.as_ref());
+            let size: usize = contents.map(String::len).sum();
+            if messages.len() == MESSAGES_AT_ONCE || size >= REQUEST_CONTENT_BYTES {
                 send(client, user, label, std::mem::take(&mut messages), sum).await?;
             }
         }
@@ -312,11 +322,18 @@ async fn send(
     client: &AdminClient,
     user: &Option<Address>,
     label: Option<TrainingLabel>,
-    messages: Vec<BayesTrainingMessage>,
+    mut messages: Vec<BayesTrainingMessage>,
     sum: &mut TrainingResult,
 ) -> Result<(), CliError> {
-    let call = AdminRequest::bayes_learn(user.clone(), label, messages);
-    let (learnt, read, _) = client.send(call).await?;
+    let call = |messages| AdminRequest::bayes_learn(user.clone(), label, messages);
+    let (learnt, read, _) = match client.send(call(messages.clone())).await {
+        // Version 0.3.0 takes only tokens.
+        Err(error) if error.to_string().contains("unknown field") => {
+            messages.iter_mut().for_each(|one| one.content = None);
+            client.send(call(messages)).await?
+        }
+        reply => reply?,
+    };
     sum.read += read;
     sum.learnt += learnt;
     Ok(())

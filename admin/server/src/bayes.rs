@@ -1,10 +1,13 @@
-//! Handlers for spam classifier requests. Clients send tokens, not messages.
+//! Handlers for spam classifier requests.
 
+use std::sync::Arc;
+
+use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::{
     AdminReply, AdminRequest, BayesClassification, BayesStatistics, BayesTrainingMessage,
 };
-use mailrook_bayes::{MessageTokens, TrainingSample, read_message_tokens};
-use mailrook_types::{AccountId, Address, MailboxName, TrainingLabel, Uid, UidSet};
+use mailrook_bayes::{MessageTokens, TrainingSample};
+use mailrook_types::{AccountId, Address, MailboxName, TrainingLabel, Uid};
 
 use super::request_handler::{AdminError, AdminResult, DONE, RequestHandler, no_handler};
 
@@ -22,8 +25,15 @@ impl RequestHandler {
             } => {
                 let lesson = |message: &BayesTrainingMessage| lesson(message, label);
                 let lessons = messages.iter().map(lesson).collect::<Result<Vec<_>, _>>()?;
+                let contents = messages
+                    .iter()
+                    .map(content)
+                    .collect::<Result<Vec<_>, _>>()?;
                 let account = self.account_of(user).await?;
-                let learnt = self.bayes.learn(account, &lessons).await?;
+                let learnt = self
+                    .bayes
+                    .train_on_files(account, &lessons, contents)
+                    .await?;
                 let read = lessons.len();
                 Ok(AdminReply::BayesLearnt {
                     learnt,
@@ -94,21 +104,10 @@ impl RequestHandler {
         let is_last = rest.len() <= MESSAGES_AT_ONCE as usize;
         rest.truncate(MESSAGES_AT_ONCE as usize);
         let next = rest.last().filter(|_| !is_last).map(|uid| uid.get());
-        let uids: UidSet = rest.into_iter().collect();
-        let store = &*self.mailstore;
-        let messages = read_message_tokens(store, account, id, uids, MESSAGES_AT_ONCE).await?;
-        let lesson = |(message, tokens)| TrainingSample {
-            message,
-            tokens,
-            label,
-            is_guess: false,
-        };
-        let lessons: Vec<_> = messages.into_iter().map(lesson).collect();
-        Ok(AdminReply::BayesLearnt {
-            learnt: self.bayes.learn(Some(account), &lessons).await?,
-            read: lessons.len(),
-            next,
-        })
+        let locations = Vec::from_iter(rest.into_iter().map(|uid| (id, uid)));
+        let trained = (self.bayes).train_on_mailbox(&*self.mailstore, account, &locations, label);
+        let (read, learnt) = trained.await?;
+        Ok(AdminReply::BayesLearnt { learnt, read, next })
     }
 
     async fn score(&self, user: Option<Address>, tokens: &str) -> AdminResult {
@@ -131,6 +130,16 @@ impl RequestHandler {
 
 fn tokens(text: &str) -> Result<MessageTokens, AdminError> {
     MessageTokens::from_text(text).map_err(|error| AdminError::Invalid(error.to_string()))
+}
+
+fn content(message: &BayesTrainingMessage) -> Result<Option<Arc<[u8]>>, AdminError> {
+    let text = message.content.as_deref().filter(|text| !text.is_empty());
+    match text.map(|text| STANDARD.decode(text)).transpose() {
+        Ok(content) => Ok(content.map(Arc::from)),
+        Err(error) => Err(AdminError::Invalid(format!(
+            "content must be Base64: {error}"
+        ))),
+    }
 }
 
 fn lesson(

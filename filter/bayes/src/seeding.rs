@@ -11,11 +11,11 @@ use mailrook_types::{
 };
 
 use crate::{
-    JunkClassifier, TrainingSample,
+    JunkClassifier, MessageVerdict, TrainingSample, VerdictSource,
     rows::{RETENTION, USER_COUNTERS, expiry},
     scope::ModelScope,
-    trainer::{MESSAGES_PER_BATCH, read_tokens},
-    user_action::label_from_flags,
+    stored_message::find_messages,
+    user_action::Intent,
 };
 
 /// Maximum messages per account and label: twice what a personal model needs on its own.
@@ -27,6 +27,9 @@ const SITE_MESSAGES_MAX: u32 = 2_000;
 
 /// Number of messages at the end of a mailbox among which the newest are chosen.
 const CANDIDATES_MAX: u32 = 4_096;
+
+/// Messages trained per batch. Each takes up to a megabyte.
+const MESSAGES_PER_BATCH: usize = 20;
 
 impl JunkClassifier {
     /// Trains an account's model on its newest mail, and the site model within the user's share.
@@ -69,40 +72,40 @@ impl JunkClassifier {
     ) -> Result<usize, StoreError> {
         let (tables, key) = (&*self.shared, ModelScope::User(account).seeded_key(label));
         let earlier = USER_COUNTERS.get(tables, &key).await?.unwrap_or(0);
-        let room = messages
+        let mut room = messages
             .len()
             .saturating_sub(usize::try_from(earlier).unwrap_or(0));
-        let mut samples = Vec::new();
-        for &(mailbox, uid) in messages {
-            if samples.len() == room {
+        let mut trained = 0;
+        for batch in messages.chunks(MESSAGES_PER_BATCH) {
+            if room == 0 {
                 break;
             }
-            let details = store
-                .details(account, mailbox, UidSet::from_range(uid..=uid), 1)
-                .await?;
-            let Some(detail) = details.unwrap_or_default().pop() else {
-                continue;
-            };
-            if self.learnt_label(account, detail.hash).await?.is_some() {
+            let found = find_messages(store, account, batch).await?;
+            let mut verdicts = Vec::<MessageVerdict>::new();
+            for location in batch {
+                if let Some(message) = found.get(location)
+                    && verdicts.len() < room
+                    && self.learnt_label(account, message.hash).await?.is_none()
+                {
+                    let source = VerdictSource::Import;
+                    let read = message.read_verdict(store, account, Some(label), source);
+                    verdicts.extend(read.await?);
+                }
+            }
+            if verdicts.is_empty() {
                 continue;
             }
-            match read_tokens(store, account, &detail).await {
-                Ok(tokens) => samples.push(TrainingSample {
-                    message: detail.hash,
-                    tokens,
-                    label: Some(label),
-                    is_guess: label == TrainingLabel::Good,
-                }),
-                // One unreadable message must not keep the others from being trained.
-                Err(StoreError::Damaged(_) | StoreError::Internal(_)) => {}
-                Err(error) => return Err(error),
+            room -= verdicts.len();
+            let is_guess = label == TrainingLabel::Good;
+            let samples = Vec::from_iter(verdicts.iter().map(|verdict| TrainingSample {
+                is_guess,
+                ..verdict.to_sample()
+            }));
+            if !is_guess {
+                self.publish(Some(account), verdicts, &[]).await?;
             }
-        }
-        let mut trained = 0;
-        // The user's share of the site model is checked once per batch.
-        for batch in samples.chunks(MESSAGES_PER_BATCH) {
-            trained += self.learn_from_user(account, batch).await?;
-            let count = USER_COUNTERS.add(&key, batch.len() as i64, expiry(RETENTION));
+            trained += self.learn_from_user(account, &samples).await?;
+            let count = USER_COUNTERS.add(&key, samples.len() as i64, expiry(RETENTION));
             Change::apply_all(tables, vec![count]).await?;
         }
         Ok(trained)
@@ -158,7 +161,8 @@ fn is_example(flags: &Flags, label: TrainingLabel) -> bool {
     // Clients without MOVE leave a deleted copy behind, also of mail that was filed wrongly.
     !flags.system.contains(SystemFlags::DELETED)
         && (label == TrainingLabel::Junk || flags.system.contains(SystemFlags::SEEN))
-        && label_from_flags(FlagUpdate::Add, flags).is_none_or(|implied| implied.label == label)
+        && Intent::of_flags(FlagUpdate::Add, flags)
+            .is_none_or(|intent| (intent == Intent::Report) == (label == TrainingLabel::Junk))
 }
 
 #[cfg(test)]

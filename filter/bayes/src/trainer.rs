@@ -1,103 +1,123 @@
-//! Trains the Bayes classifier in the background on users' mailbox actions.
-//!
-//! | action | label |
-//! |---|---|
-//! | moves a message to the Junk mailbox, or sets `$Junk` | spam |
-//! | moves it out of Junk (except to Trash), or sets `$NotJunk` | ham |
-//! | replies to it, or files it in another mailbox | ham, unless already labelled |
-//!
-//! The last label is only a guess. Without it a model would learn only spam, because users do not
-//! mark ham. Guesses are used until the model has enough ham relative to spam.
-//!
-//! Sessions do not wait for training. Their actions go into a bounded queue, and are lost if it is
-//! full or the process exits.
+//! Background workers that learn from users' actions.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
+use futures::FutureExt;
 use mailrook_cache::Cache;
-use mailrook_store_api::{BODY_READ_MAX, Mailstore, StoreError, shard::MessageDetail};
-use mailrook_supervisor::catch_panic;
-use mailrook_types::{AccountId, BlobHash, MailboxId, UidSet};
+use mailrook_store_api::Mailstore;
+use mailrook_supervisor::{catch_panic, record_result, supervise};
+use mailrook_types::{AccountId, MailboxId, UidSet};
 use parking_lot::Mutex;
-use tokio::{sync::mpsc, time::sleep};
-
-use crate::{
-    JunkClassifier, MessageTokens, TrainingSample,
-    user_action::{ImpliedLabel, SpecialUses, UserMailAction, label_from_flags},
+use tokio::{
+    sync::Notify,
+    task::JoinSet,
+    time::{sleep, timeout},
 };
 
-/// Queue capacity: about one busy minute of actions, at roughly 100 bytes each.
-const QUEUE_MAX: usize = 1_000;
+use crate::{
+    JunkClassifier,
+    action_batch::ActionBatch,
+    action_queue::{ActionKind, ActionQueue, QueuedAction},
+    kept_mail::KeptMail,
+    mailbox_role::MailboxRoles,
+    user_action::{Intent, UserMailAction},
+};
 
-/// Maximum queued actions per account, so that one user's cleanup does not starve the others.
-const QUEUED_PER_ACCOUNT_MAX: usize = 100;
+#[cfg(test)]
+mod tests;
 
-/// Maximum messages trained per action. A user who moves more at once is cleaning up, not assessing
-/// each message.
-const MESSAGES_PER_ACTION_MAX: usize = 200;
+/// Accounts that are served at once, so that one on a slow shard does not hold up the others.
+const WORKERS: usize = 4;
 
-/// Messages trained per batch. Each takes up to a megabyte while it is read, and a few kilobytes of
-/// tokens afterwards.
-pub(crate) const MESSAGES_PER_BATCH: usize = 20;
+/// Maximum messages per action: half of an account's room in the queue.
+const MESSAGES_PER_ACTION_MAX: usize = 10_000;
 
-/// Delays before retries when the store does not reply.
-const RETRY_DELAYS: [Duration; 3] = [
-    Duration::from_secs(5),
-    Duration::from_secs(30),
-    Duration::from_secs(120),
-];
+/// Maximum guesses per move. A user who files more at once is cleaning up.
+const GUESSES_PER_ACTION_MAX: usize = 1_000;
 
-/// Time for which an account's special-use mailboxes are cached, so that an import of many messages reads them once.
-const SPECIAL_USES_TTL: Duration = Duration::from_secs(60);
+/// Time for which routine actions wait for more, so that a busy client causes few batches.
+const LINGER: Duration = Duration::from_millis(200);
 
-/// Capacity of the special-use cache, in accounts.
-const SPECIAL_USES_MAX: u64 = 1_000;
+/// Time for which the roles of an account's mailboxes are cached, so that a series of commands
+/// reads them once.
+const ROLES_TTL: Duration = Duration::from_secs(2);
+
+/// Capacity of the cache of roles, in accounts.
+const ROLES_MAX: u64 = 100;
+
+/// Time that queued actions get at shutdown, and the interval at which they are looked for.
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+const FLUSH_POLL: Duration = Duration::from_millis(10);
 
 /// Background trainer. Clones share the same queue.
-#[derive(Clone, Debug)]
+///
+/// | the user | effect |
+/// |---|---|
+/// | moves a message to Junk, or sets `$Junk` | spam |
+/// | moves it from Junk to an ordinary mailbox, or sets `$NotJunk` on spam | ham |
+/// | removes `$Junk`, or takes reported mail out of Trash | the report is withdrawn |
+/// | reads, answers or files it, and keeps it | ham for the model alone, unless already labelled |
+///
+/// Sessions do not wait for training. Queued actions are lost in a crash.
+#[derive(Clone)]
 pub struct JunkTrainer {
-    queue: mpsc::Sender<QueuedAction>,
-    /// Queued actions per account.
-    queued: Arc<Mutex<HashMap<AccountId, usize>>>,
+    state: Arc<TrainerState>,
+    tasks: Arc<Mutex<JoinSet<()>>>,
 }
 
-/// User action queued for training, with the current location of its messages.
-struct QueuedAction {
-    account: AccountId,
-    mailbox: MailboxId,
-    uids: UidSet,
-    action: UserMailAction,
+/// State that the workers share.
+pub(crate) struct TrainerState {
+    pub(crate) model: Arc<JunkClassifier>,
+    pub(crate) store: Arc<dyn Mailstore>,
+    pub(crate) kept_mail: KeptMail,
+    pub(crate) roles: Cache<AccountId, Arc<MailboxRoles>>,
+    pub(crate) queue: Mutex<ActionQueue>,
+    /// Signals that an account waits for a turn.
+    waiting: Notify,
+    /// Signals an action that must not linger.
+    urgent: Notify,
 }
 
 impl JunkTrainer {
-    /// Starts a task that trains `model`. It ends when all trainers are dropped.
+    /// Starts tasks that train `model`. They end when all trainers are dropped.
     pub fn start(model: Arc<JunkClassifier>, store: Arc<dyn Mailstore>) -> JunkTrainer {
-        let (queue, mut actions) = mpsc::channel::<QueuedAction>(QUEUE_MAX);
-        let queued = Arc::<Mutex<HashMap<AccountId, usize>>>::default();
-        let trainer = JunkTrainer {
-            queue,
-            queued: Arc::clone(&queued),
-        };
-        tokio::spawn(async move {
-            let worker = TrainingWorker {
-                model,
-                store,
-                special_uses: Cache::builder()
-                    .max_capacity(SPECIAL_USES_MAX)
-                    .time_to_live(SPECIAL_USES_TTL)
-                    .build(),
-            };
-            while let Some(action) = actions.recv().await {
-                // After a panic only this action is lost, and it still frees its place in the queue.
-                catch_panic("junk-training", worker.train_with_retries(&action)).await;
-                let mut queued = queued.lock();
-                match queued.get_mut(&action.account) {
-                    Some(count) if *count > 1 => *count -= 1,
-                    _ => drop(queued.remove(&action.account)),
-                }
-            }
+        JunkTrainer::with_ham_delay(model, store, None)
+    }
+
+    /// Like [`JunkTrainer::start`], with the time for which mail must be kept to count as ham.
+    pub fn with_ham_delay(
+        model: Arc<JunkClassifier>,
+        store: Arc<dyn Mailstore>,
+        delay: Option<Duration>,
+    ) -> JunkTrainer {
+        let state = Arc::new(TrainerState {
+            kept_mail: KeptMail {
+                model: Arc::clone(&model),
+                store: Arc::clone(&store),
+                delay,
+                scheduled: Notify::new(),
+            },
+            model,
+            store,
+            roles: Cache::builder()
+                .max_capacity(ROLES_MAX)
+                .time_to_live(ROLES_TTL)
+                .build(),
+            queue: Mutex::default(),
+            waiting: Notify::new(),
+            urgent: Notify::new(),
         });
-        trainer
+        let mut tasks = JoinSet::new();
+        for _ in 0..WORKERS {
+            tasks.spawn(Arc::clone(&state).work());
+        }
+        let shared = Arc::clone(&state);
+        tasks.spawn(supervise("ham-training", move || {
+            let state = Arc::clone(&shared);
+            async move { state.kept_mail.run().await }
+        }));
+        let tasks = Arc::new(Mutex::new(tasks));
+        JunkTrainer { state, tasks }
     }
 
     /// Queues a user's action on the messages `uids`, which are in `mailbox` now. Does not block.
@@ -106,178 +126,106 @@ impl JunkTrainer {
         account: AccountId,
         mailbox: MailboxId,
         uids: &UidSet,
-        action: UserMailAction,
+        action: UserMailAction<'_>,
     ) {
-        if uids.is_empty() || !action.may_imply_label() {
-            return;
-        }
-        let queued_action = QueuedAction {
-            account,
-            mailbox,
-            uids: uids.iter().take(MESSAGES_PER_ACTION_MAX).collect(),
-            action,
-        };
-        let mut queued = self.queued.lock();
-        let own = queued.get(&account).copied().unwrap_or(0);
-        if own >= QUEUED_PER_ACCOUNT_MAX || self.queue.try_send(queued_action).is_err() {
-            tracing::debug!(%account, "the Bayes training queue is full; skipping a user action");
-            return;
-        }
-        queued.insert(account, own + 1);
-    }
-}
-
-struct TrainingWorker {
-    model: Arc<JunkClassifier>,
-    store: Arc<dyn Mailstore>,
-    special_uses: Cache<AccountId, Arc<SpecialUses>>,
-}
-
-impl TrainingWorker {
-    async fn train_with_retries(&self, queued: &QueuedAction) {
-        let mut retry_delays = RETRY_DELAYS.into_iter();
-        loop {
-            let error = match self.train(queued).await {
-                Ok(()) => return,
-                Err(error) => error,
-            };
-            let account = queued.account;
-            match (&error, retry_delays.next()) {
-                (StoreError::Unavailable(_), Some(pause)) => sleep(pause).await,
-                _ => {
-                    tracing::warn!(%error, %account, "cannot train the Bayes classifier on a user action");
-                    return;
-                }
-            }
-        }
-    }
-
-    async fn train(&self, queued: &QueuedAction) -> Result<(), StoreError> {
-        let Some(implied) = self.implied_label(queued).await? else {
-            return Ok(());
-        };
-        if implied.is_guess && !self.model.wants_guesses(queued.account).await {
-            return Ok(());
-        }
-        let uids: Vec<_> = queued.uids.iter().collect();
-        for some in uids.chunks(MESSAGES_PER_BATCH) {
-            let uids = some.iter().copied().collect();
-            let limit = MESSAGES_PER_BATCH as u32;
-            let store = &*self.store;
-            let details = store.details(queued.account, queued.mailbox, uids, limit);
-            let mut samples = Vec::new();
-            for detail in details.await?.unwrap_or_default() {
-                // Moving messages back and forth is cheap for the user, but reading them is
-                // expensive for the server.
-                let known = self.model.learnt_label(queued.account, detail.hash).await?;
-                if known == Some(implied.label) || (known.is_some() && implied.is_guess) {
-                    continue;
-                }
-                samples.push(TrainingSample {
-                    message: detail.hash,
-                    tokens: read_tokens(store, queued.account, &detail).await?,
-                    label: Some(implied.label),
-                    is_guess: implied.is_guess,
+        let kind = match action {
+            UserMailAction::Appended => ActionKind::Appended,
+            UserMailAction::Read => ActionKind::Marked(Intent::Keep),
+            UserMailAction::Flagged { update, flags } => match Intent::of_flags(update, flags) {
+                Some(intent) => ActionKind::Marked(intent),
+                None => return,
+            },
+            UserMailAction::Copied { from, uids: old } => {
+                let kinds = old.iter().enumerate().map(|(at, uid)| ActionKind::Copied {
+                    from: (from, uid),
+                    is_bulk: at >= GUESSES_PER_ACTION_MAX,
                 });
+                return self.enqueue(account, mailbox, uids, kinds);
             }
-            let learnt = self.model.learn_from_user(queued.account, &samples);
-            let learnt = learnt.await?;
-            tracing::debug!(account = %queued.account, learnt, ?implied, "trained the Bayes classifier on a user action");
-        }
-        Ok(())
-    }
-
-    async fn implied_label(
-        &self,
-        queued: &QueuedAction,
-    ) -> Result<Option<ImpliedLabel>, StoreError> {
-        if let UserMailAction::Flagged { update, flags } = &queued.action {
-            return Ok(label_from_flags(*update, flags));
-        }
-        let special_uses = match self.special_uses.get(&queued.account) {
-            Some(special_uses) => special_uses,
-            None => self.load_special_uses(queued.account).await?,
         };
-        Ok(queued.action.implied_label(&special_uses, queued.mailbox))
+        self.enqueue(account, mailbox, uids, std::iter::repeat(kind));
     }
 
-    async fn load_special_uses(&self, account: AccountId) -> Result<Arc<SpecialUses>, StoreError> {
-        // The account may have been deleted.
-        let list = self.store.mailboxes(account).await?.unwrap_or_default();
-        let special_uses = list.mailboxes.iter();
-        let special_uses =
-            special_uses.filter_map(|mailbox| Some((mailbox.status.id, mailbox.special_use?)));
-        let special_uses = Arc::new(special_uses.collect());
-        self.special_uses.insert(account, Arc::clone(&special_uses));
-        Ok(special_uses)
-    }
-}
-
-/// Reads messages of a mailbox and extracts their tokens. Skips deleted messages, and reads at most `limit`.
-///
-/// # Errors
-/// Fails if the store cannot be reached.
-pub async fn read_message_tokens(
-    store: &dyn Mailstore,
-    account: AccountId,
-    mailbox: MailboxId,
-    uids: UidSet,
-    limit: u32,
-) -> Result<Vec<(BlobHash, MessageTokens)>, StoreError> {
-    let details = store.details(account, mailbox, uids, limit).await?;
-    let mut messages = Vec::new();
-    for detail in details.unwrap_or_default() {
-        messages.push((detail.hash, read_tokens(store, account, &detail).await?));
-    }
-    Ok(messages)
-}
-
-pub(crate) async fn read_tokens(
-    store: &dyn Mailstore,
-    account: AccountId,
-    detail: &MessageDetail,
-) -> Result<MessageTokens, StoreError> {
-    let end = detail.body_size.min(BODY_READ_MAX);
-    let body = store.read_body(account, detail.hash, 0, end).await?;
-    // Tokenising a long message takes milliseconds, so use a blocking thread.
-    let tokens = tokio::task::spawn_blocking(move || MessageTokens::from_message(&body)).await;
-    tokens.map_err(|error| StoreError::Internal(error.to_string()))
-}
-
-#[cfg(test)]
-mod tests {
-    use mailrook_store_memory::MemoryCluster;
-    use mailrook_types::Uid;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn one_user_does_not_fill_the_queue() {
-        let twin = Arc::new(MemoryCluster::new());
-        let trainer = JunkTrainer::start(JunkClassifier::new(Arc::clone(&twin) as _), twin);
-        // The worker gets no turn before this task waits.
-        for _ in 0..2 * QUEUE_MAX {
-            trainer.record_action(
-                AccountId(7),
-                MailboxId(1),
-                &uids(),
-                UserMailAction::Appended,
-            );
+    /// Waits until no action is queued or being applied.
+    pub async fn flush(&self) {
+        while !self.is_idle() {
+            self.state.urgent.notify_waiters();
+            sleep(FLUSH_POLL).await;
         }
-        assert_eq!(trainer.queue.capacity(), QUEUE_MAX - QUEUED_PER_ACCOUNT_MAX);
-        trainer.record_action(
-            AccountId(8),
-            MailboxId(1),
-            &uids(),
-            UserMailAction::Appended,
-        );
-        assert_eq!(trainer.queued.lock().len(), 2);
-        while !trainer.queued.lock().is_empty() {
+    }
+
+    /// Applies the queued actions, for a limited time, and ends the tasks.
+    pub async fn stop(&self) {
+        if timeout(STOP_TIMEOUT, self.flush()).await.is_err() {
+            tracing::warn!("stopping before the spam filter has learnt from all user actions");
+        }
+        self.tasks.lock().abort_all();
+    }
+
+    fn is_idle(&self) -> bool {
+        self.state.queue.lock().is_idle()
+    }
+
+    fn enqueue(
+        &self,
+        account: AccountId,
+        mailbox: MailboxId,
+        uids: &UidSet,
+        kinds: impl Iterator<Item = ActionKind>,
+    ) {
+        let mut is_urgent = false;
+        let mut queue = self.state.queue.lock();
+        for (uid, kind) in uids.iter().zip(kinds).take(MESSAGES_PER_ACTION_MAX) {
+            let location = (mailbox, uid);
+            if !queue.push(account, QueuedAction { location, kind }) {
+                tracing::debug!(%account, "the training queue is full; skipping a user action");
+                break;
+            }
+            is_urgent |= !kind.is_routine();
+        }
+        let needs_worker = queue.has_waiting();
+        drop(queue);
+        if needs_worker {
+            self.state.waiting.notify_one();
+        }
+        if is_urgent {
+            self.state.urgent.notify_waiters();
+        }
+    }
+}
+
+impl fmt::Debug for JunkTrainer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("JunkTrainer").finish_non_exhaustive()
+    }
+}
+
+impl TrainerState {
+    async fn work(self: Arc<TrainerState>) {
+        loop {
+            let turn = self.queue.lock().begin_turn();
+            let Some(account) = turn else {
+                self.waiting.notified().await;
+                continue;
+            };
+            let urgent = self.urgent.notified();
+            let may_linger = self.queue.lock().may_linger(account);
+            if may_linger {
+                let _ = timeout(LINGER, urgent).await;
+            }
+            let actions = self.queue.lock().take_batch(account);
+            let batch = ActionBatch {
+                state: &self,
+                account,
+                actions,
+            };
+            // After a panic only this batch is lost.
+            if let Some(result) = catch_panic("junk-training", batch.apply().boxed()).await {
+                record_result("junk-training", result);
+            }
+            self.queue.lock().end_turn(account);
+            // A batch that means nothing never waits.
             tokio::task::yield_now().await;
         }
-    }
-
-    fn uids() -> UidSet {
-        UidSet::from_range(Uid::MIN..=Uid::MIN)
     }
 }

@@ -1,119 +1,103 @@
-//! Training labels implied by users' actions; see the table at [`JunkTrainer`](crate::JunkTrainer).
+//! Users' actions and their meaning; see the table at [`JunkTrainer`](crate::JunkTrainer).
 
-use std::collections::HashMap;
+use mailrook_types::{FlagUpdate, Flags, MailboxId, SystemFlags, UidSet};
 
-use mailrook_types::{FlagUpdate, Flags, MailboxId, SpecialUse, SystemFlags, TrainingLabel};
+use crate::mailbox_role::MailboxRole;
 
-/// Special uses of an account's mailboxes.
-pub(crate) type SpecialUses = HashMap<MailboxId, SpecialUse>;
-
-/// Keywords with their labels. `$Junk` and `$NotJunk` are registered with IANA; Thunderbird and Apple Mail set the
-/// others.
-const KEYWORDS: [(&str, TrainingLabel); 5] = [
-    ("$Junk", TrainingLabel::Junk),
-    ("Junk", TrainingLabel::Junk),
-    ("$NotJunk", TrainingLabel::Good),
-    ("NotJunk", TrainingLabel::Good),
-    ("NonJunk", TrainingLabel::Good),
-];
+/// `$Junk` and `$NotJunk` are registered with IANA; Thunderbird and Apple Mail set the others.
+const JUNK_KEYWORDS: &[&str] = &["$Junk", "Junk"];
+const NOT_JUNK_KEYWORDS: &[&str] = &["$NotJunk", "NotJunk", "NonJunk"];
 
 /// Action of a user on messages.
-#[derive(Clone, Debug)]
-pub enum UserMailAction {
+#[derive(Clone, Copy, Debug)]
+pub enum UserMailAction<'a> {
     /// The messages were appended to a mailbox.
     Appended,
     /// The messages were copied or moved from another mailbox.
     Copied {
         /// Source mailbox.
         from: MailboxId,
+        /// UIDs in the source mailbox, in the order of the new ones.
+        uids: &'a UidSet,
     },
-    /// The messages' flags were changed.
+    /// The messages' flags were changed. `\Seen` is ignored.
     Flagged {
         /// Kind of the change.
         update: FlagUpdate,
         /// Flags that were changed.
-        flags: Flags,
+        flags: &'a Flags,
     },
+    /// The owner opened one unread message or conversation. Not for "mark all read", bulk downloads
+    /// or other users of a shared mailbox.
+    Read,
 }
 
-/// Training label that a user action implies.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ImpliedLabel {
-    pub(crate) label: TrainingLabel,
-    pub(crate) is_guess: bool,
-}
-
-impl ImpliedLabel {
-    const JUNK: ImpliedLabel = ImpliedLabel {
-        label: TrainingLabel::Junk,
-        is_guess: false,
-    };
-    const GOOD: ImpliedLabel = ImpliedLabel {
-        label: TrainingLabel::Good,
-        is_guess: false,
-    };
-    const PROBABLY_GOOD: ImpliedLabel = ImpliedLabel {
-        label: TrainingLabel::Good,
-        is_guess: true,
-    };
-}
-
-impl UserMailAction {
-    /// True if the user action may imply a training label, so that the mailboxes' special-use
-    /// attributes must be read.
+impl UserMailAction<'_> {
+    /// False if the action means nothing, whatever its messages and mailboxes.
     pub fn may_imply_label(&self) -> bool {
         match self {
-            UserMailAction::Appended | UserMailAction::Copied { .. } => true,
-            UserMailAction::Flagged { update, flags } => label_from_flags(*update, flags).is_some(),
-        }
-    }
-
-    /// Returns the training label implied by the source and target mailboxes.
-    pub(crate) fn implied_label(
-        &self,
-        special_uses: &SpecialUses,
-        now: MailboxId,
-    ) -> Option<ImpliedLabel> {
-        let use_of = |mailbox| special_uses.get(&mailbox).copied();
-        let from = match self {
-            UserMailAction::Flagged { update, flags } => return label_from_flags(*update, flags),
-            UserMailAction::Appended => None,
-            UserMailAction::Copied { from } => Some(use_of(*from)),
-        };
-        match (from, use_of(now)) {
-            (Some(Some(SpecialUse::Junk)), Some(SpecialUse::Junk)) => None,
-            (_, Some(SpecialUse::Junk)) => Some(ImpliedLabel::JUNK),
-            (_, Some(SpecialUse::Trash)) | (None, _) => None,
-            (Some(Some(SpecialUse::Junk)), _) => Some(ImpliedLabel::GOOD),
-            // Messages from Trash, Sent or Drafts imply no label.
-            (Some(Some(SpecialUse::Trash | SpecialUse::Sent | SpecialUse::Drafts)), _) => None,
-            (Some(_), Some(SpecialUse::Sent | SpecialUse::Drafts)) => None,
-            (Some(_), _) => Some(ImpliedLabel::PROBABLY_GOOD),
+            UserMailAction::Flagged { update, flags } => Intent::of_flags(*update, flags).is_some(),
+            _ => true,
         }
     }
 }
 
-pub(crate) fn label_from_flags(update: FlagUpdate, flags: &Flags) -> Option<ImpliedLabel> {
-    if update == FlagUpdate::Remove {
-        return None;
+/// Meaning of an action.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Intent {
+    /// The message is spam.
+    Report,
+    /// The message is ham.
+    Rescue,
+    /// The message is ham if it counted as spam. The classifiers of Thunderbird and Apple Mail mark
+    /// other mail in this way without the user.
+    Dispute,
+    /// An earlier report no longer holds.
+    Withdraw,
+    /// The message is probably ham, if it stays.
+    Keep,
+}
+
+impl Intent {
+    pub(crate) fn of_move(from: MailboxRole, to: MailboxRole) -> Option<Intent> {
+        use MailboxRole::{Junk, NearJunk, Ordinary, Trash};
+        match (from, to) {
+            (Junk, Junk) => None,
+            (_, Junk) => Some(Intent::Report),
+            (Junk | NearJunk, Ordinary) => Some(Intent::Rescue),
+            (Junk | NearJunk, MailboxRole::Outgoing) | (Trash, Ordinary) => Some(Intent::Withdraw),
+            (Ordinary, Ordinary) => Some(Intent::Keep),
+            _ => None,
+        }
     }
-    let is_set = |name: &str| {
-        let mut keywords = flags.keywords.iter();
-        keywords.any(|keyword| keyword.as_str().eq_ignore_ascii_case(name))
-    };
-    let mut labels = KEYWORDS
-        .iter()
-        .filter(|(name, _)| is_set(name))
-        .map(|(_, label)| *label);
-    match (labels.next(), labels.next_back()) {
-        // RFC 9051 §2.3.2: both keywords together mean neither.
-        (Some(TrainingLabel::Junk), Some(TrainingLabel::Good)) => None,
-        (Some(TrainingLabel::Junk), _) => Some(ImpliedLabel::JUNK),
-        (Some(TrainingLabel::Good), _) => Some(ImpliedLabel::GOOD),
-        _ => flags
-            .system
-            .contains(SystemFlags::ANSWERED)
-            .then_some(ImpliedLabel::PROBABLY_GOOD),
+
+    pub(crate) fn of_flags(update: FlagUpdate, flags: &Flags) -> Option<Intent> {
+        let has_any = |names: &[&str]| {
+            flags.keywords.iter().any(|keyword| {
+                (names.iter()).any(|name| keyword.as_str().eq_ignore_ascii_case(name))
+            })
+        };
+        if update == FlagUpdate::Remove {
+            return has_any(JUNK_KEYWORDS).then_some(Intent::Withdraw);
+        }
+        match (has_any(JUNK_KEYWORDS), has_any(NOT_JUNK_KEYWORDS)) {
+            // RFC 9051 §2.3.2: both keywords together mean neither.
+            (true, true) => None,
+            (true, false) => Some(Intent::Report),
+            (false, true) => Some(Intent::Dispute),
+            (false, false) => {
+                (flags.system.contains(SystemFlags::ANSWERED)).then_some(Intent::Keep)
+            }
+        }
+    }
+
+    /// Adapts the meaning of a flag change to the message's mailbox.
+    pub(crate) fn in_mailbox(self, role: MailboxRole) -> Option<Intent> {
+        match (self, role) {
+            (Intent::Dispute, MailboxRole::Junk) => Some(Intent::Rescue),
+            (Intent::Report, _) | (_, MailboxRole::Ordinary) => Some(self),
+            _ => None,
+        }
     }
 }
 
@@ -123,36 +107,22 @@ mod tests {
 
     #[test]
     fn an_action_implies_a_label_by_the_mailboxes() {
-        let special_uses = [SpecialUse::Junk, SpecialUse::Trash, SpecialUse::Sent];
-        let special_uses: SpecialUses = (1..).map(MailboxId).zip(special_uses).collect();
-        let (junk, trash, sent) = (MailboxId(1), MailboxId(2), MailboxId(3));
-        let (inbox, folder) = (MailboxId(8), MailboxId(9));
+        use MailboxRole::{Junk, NearJunk, Ordinary, Outgoing, Trash};
         for (from, to, meaning) in [
-            (inbox, junk, Some(ImpliedLabel::JUNK)),
-            (trash, junk, Some(ImpliedLabel::JUNK)),
-            (junk, junk, None),
-            (junk, inbox, Some(ImpliedLabel::GOOD)),
-            (junk, trash, None),
-            (inbox, trash, None),
-            (trash, inbox, None),
-            (inbox, folder, Some(ImpliedLabel::PROBABLY_GOOD)),
-            (sent, folder, None),
-            (inbox, sent, None),
+            (Ordinary, Junk, Some(Intent::Report)),
+            (Trash, Junk, Some(Intent::Report)),
+            (Junk, Junk, None),
+            (Junk, NearJunk, None),
+            (Ordinary, NearJunk, None),
+            (Junk, Ordinary, Some(Intent::Rescue)),
+            (Junk, Trash, None),
+            (Ordinary, Trash, None),
+            (Trash, Ordinary, Some(Intent::Withdraw)),
+            (Ordinary, Ordinary, Some(Intent::Keep)),
+            (Outgoing, Ordinary, None),
+            (Ordinary, Outgoing, None),
         ] {
-            let action = UserMailAction::Copied { from };
-            assert_eq!(
-                action.implied_label(&special_uses, to),
-                meaning,
-                "{from} to {to}"
-            );
+            assert_eq!(Intent::of_move(from, to), meaning, "{from:?} to {to:?}");
         }
-        assert_eq!(
-            UserMailAction::Appended.implied_label(&special_uses, junk),
-            Some(ImpliedLabel::JUNK)
-        );
-        assert_eq!(
-            UserMailAction::Appended.implied_label(&special_uses, inbox),
-            None
-        );
     }
 }

@@ -5,7 +5,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 use axum::Router;
 use futures::future::join_all;
 use mailrook_admin_server::serve_admin_connection;
-use mailrook_bayes::{JunkClassifier, JunkTrainer};
+use mailrook_bayes::JunkTrainer;
 use mailrook_config::{Config, ConnectionsConfig};
 use mailrook_imap_server::MailAccessContext;
 use mailrook_managesieve::ManageSieveContext;
@@ -74,13 +74,13 @@ impl SessionAcceptors {
         config: &Config,
         tls: Option<TlsAcceptor>,
         services: SmtpServerDependencies,
-        bayes: &Arc<JunkClassifier>,
+        trainer: JunkTrainer,
         tables: &Arc<dyn SharedTables>,
         scripts: SieveStore,
         backends: Arc<ExternalBackends>,
     ) -> SessionAcceptors {
         let (sessions, mail_access) =
-            mail_sessions(config, &services, bayes, tables, scripts, &backends);
+            mail_sessions(config, &services, trainer, tables, scripts, &backends);
         let listed = Arc::clone(&services.sessions);
         SessionAcceptors {
             front: RwLock::new(SmtpServer::new(settings::smtp_server(config), services)),
@@ -406,7 +406,7 @@ fn serve_site(running: &Arc<RunningServer>, site: &Router, port: MailPort, jobs:
 fn mail_sessions(
     config: &Config,
     services: &SmtpServerDependencies,
-    bayes: &Arc<JunkClassifier>,
+    trainer: JunkTrainer,
     tables: &Arc<dyn SharedTables>,
     scripts: SieveStore,
     backends: &Arc<ExternalBackends>,
@@ -422,7 +422,6 @@ fn mail_sessions(
         sieve: _,
         tracer: _,
     } = services.clone();
-    let trainer = JunkTrainer::start(Arc::clone(bayes), Arc::clone(&mailstore));
     let sieve = ManageSieveContext {
         proxy: Some(Arc::clone(backends) as _),
         scripts,

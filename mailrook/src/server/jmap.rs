@@ -6,7 +6,7 @@ use axum::Router;
 use bytes::Bytes;
 use futures::{FutureExt, TryStreamExt, future::BoxFuture};
 use mailrook_auth::BrowserLogins;
-use mailrook_bayes::{JunkClassifier, JunkTrainer};
+use mailrook_bayes::JunkTrainer;
 use mailrook_jmap::{Id, Limits, Methods};
 use mailrook_jmap_contacts::{CONTACTS_CAPABILITY, ContactMethods};
 use mailrook_jmap_mail::{
@@ -40,7 +40,7 @@ pub(super) fn router(
     running: &Arc<RunningServer>,
     client: &StoreClient,
     logins: Arc<BrowserLogins>,
-    bayes: Arc<JunkClassifier>,
+    trainer: JunkTrainer,
     sieve: SieveStore,
     web_push: Option<WebPushServices>,
 ) -> Router {
@@ -65,7 +65,7 @@ pub(super) fn router(
             usize::try_from(message_bytes_max).unwrap_or(usize::MAX),
         )
         .with_sharing(Arc::new(client.cached_directory()), Arc::clone(&store) as _)
-        .with_trainer(JunkTrainer::start(bayes, Arc::clone(&store) as _)),
+        .with_trainer(trainer),
     );
     let submission: Arc<dyn Methods> = Arc::new(SubmissionMethods {
         mailstore: Arc::clone(&store) as _,

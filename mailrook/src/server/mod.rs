@@ -35,6 +35,7 @@ mod readiness;
 mod reload;
 mod reports;
 mod rolling_update;
+mod rspamd_training;
 mod running_server;
 mod search_dump;
 mod services;
@@ -45,6 +46,7 @@ mod startup_status;
 mod store;
 #[cfg(test)]
 mod tests;
+mod verdict_counters;
 mod web;
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
@@ -53,6 +55,7 @@ use axum::Router;
 use bootstrap::Bootstrap;
 use mailrook_admin_server::RequestHandler;
 use mailrook_auth::BrowserLogins;
+use mailrook_bayes::JunkTrainer;
 use mailrook_cluster::FaultInjection;
 use mailrook_config::Config;
 use mailrook_health::CrashRecord;
@@ -99,6 +102,7 @@ pub struct Server {
     outgoing: Option<OutgoingMail>,
     /// Writer of the trace and the audit log.
     recorder: Recorder,
+    trainer: JunkTrainer,
     /// Listeners and background jobs.
     jobs: Supervisor,
     stop_requested: ShutdownSignal,
@@ -156,6 +160,7 @@ impl Server {
             admin,
             outgoing: services.outgoing,
             recorder: services.recorder,
+            trainer: services.trainer,
             jobs,
             stop_requested: bootstrap.stop_requested,
             crash_record: bootstrap.crash_record,
@@ -195,6 +200,7 @@ impl Server {
             admin,
             outgoing,
             recorder,
+            trainer,
             jobs,
             crash_record,
             ..
@@ -220,7 +226,7 @@ impl Server {
             }
         };
         tokio::join!(jobs.join(), sent);
-        recorder.stop().await;
+        tokio::join!(trainer.stop(), recorder.stop());
         running.backups.flush_archive().await;
         drop(admin);
         running.store.write().take();
@@ -284,7 +290,7 @@ fn start_site(
             running,
             client,
             Arc::clone(logins),
-            Arc::clone(&services.bayes),
+            services.trainer.clone(),
             services.sieve.clone(),
             outbound.map(|outbound| web::web_push(running, outbound, &jobs.shutdown())),
         ));

@@ -57,6 +57,7 @@ use super::{
     failed_logins, filter,
     health::{Freshness, HealthMetrics},
     store::StoreServices,
+    verdict_counters::VerdictCounters,
     web,
 };
 use crate::{logging::LogHandle, process};
@@ -87,6 +88,8 @@ pub struct RunningServer {
     pub(super) audit_log: mailrook_trace::AuditLog,
     /// Filter for incoming mail; `None` on nodes that accept none.
     pub(super) filter: Option<Arc<SpamFilter>>,
+    pub(super) rspamd_controllers: Vec<Arc<mailrook_hooks::RspamdController>>,
+    pub(super) verdicts: Arc<VerdictCounters>,
     /// Delivery through Sieve scripts; `None` on nodes that accept no mail.
     pub(super) sieve_delivery: Option<Arc<SieveDelivery>>,
     pub(super) backend_transport: Option<mailrook_sender::BackendTransport>,
@@ -241,6 +244,7 @@ impl RunningServer {
         if let Some(filter) = &self.filter {
             filter::add_figures(page, filter);
         }
+        self.verdicts.add_metrics(page);
         self.stall_log.add_figures(page, server.registry());
         self.backups.add_metrics(page);
         self.migrations.add_metrics(page);

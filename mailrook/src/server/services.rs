@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mailrook_auth::LoginServices;
-use mailrook_bayes::JunkClassifier;
+use mailrook_bayes::{JunkClassifier, JunkTrainer};
 use mailrook_config::Config;
 use mailrook_dns::{Resolve, resolve::open_resolver};
 use mailrook_net::BlockingPool;
@@ -30,6 +30,7 @@ pub(super) struct Services {
     pub tables: Arc<dyn SharedTables>,
     pub sieve: SieveStore,
     pub bayes: Arc<JunkClassifier>,
+    pub trainer: JunkTrainer,
     pub backends: Arc<ExternalBackends>,
     pub logins: LoginServices,
     /// Writer of the trace and the audit log.
@@ -74,13 +75,22 @@ impl Services {
             Arc::clone(&directory),
             config.sieve.clone(),
         );
+        let bayes = JunkClassifier::new(Arc::new(client));
+        let ham_delay = config.filter.ham_delay.map(|delay| delay.0);
+        let trainer =
+            JunkTrainer::with_ham_delay(Arc::clone(&bayes), Arc::clone(&mailstore), ham_delay);
+        if !config.has_role(NodeRole::Front) && !config.has_role(NodeRole::Proxy) {
+            // A node without clients has no memory set aside for models.
+            trainer.stop().await;
+        }
         Ok(Services {
             store: Arc::new(store),
             directory,
             mailstore,
             tables,
             sieve: sieve.with_routes(&config.outgoing.route),
-            bayes: JunkClassifier::new(Arc::new(client)),
+            bayes,
+            trainer,
             backends,
             logins,
             recorder,

@@ -623,6 +623,27 @@ fn filter_and_spool_failures_show_in_every_health_report() {
             repair: Cluster::restart_healthy,
         },
         Failure {
+            subsystem: "filter",
+            says: "Training rspamd failed for the filter absent: cannot connect",
+            cause: |cluster| {
+                let address = format!("unix:{}", cluster.path("absent.sock").display());
+                cluster.restart_with(|config| {
+                    format!(
+                        "{config}[[hook]]\nkind = \"rspamd\"\nname = \"absent\"\n\
+                         address = {address:?}\ncontroller = {address:?}\n"
+                    )
+                });
+                let file = cluster.path("spam.eml");
+                fs::write(&file, "From: a@b.test\r\nSubject: x\r\n\r\nx\r\n").unwrap();
+                let node = cluster.patient();
+                until("the message is trained", || {
+                    let ran = node.run(&["bayes", "train", "--spam", file.to_str().unwrap()]);
+                    (ran.0 == 0).then_some(()).ok_or(ran.1)
+                });
+            },
+            repair: Cluster::restart_healthy,
+        },
+        Failure {
             subsystem: "queue",
             says: "of n3.example.test cannot be read",
             // Permissions would not stop root.

@@ -98,6 +98,12 @@ table_ids! {
     TRAFFIC_SHAPING = SharedTableId(60);
     /// MTA-STS policies of other domains: `smtp/sender`.
     MTA_STS_POLICIES = SharedTableId(61);
+    /// Each account's last spam verdict on a message: `bayes`.
+    SPAM_VERDICTS = SharedTableId(66);
+    /// Read mail that becomes ham if it is kept: `bayes`.
+    HAM_CANDIDATES = SharedTableId(67);
+    /// Times at which the candidates for ham are checked: `bayes`.
+    HAM_CHECKS = SharedTableId(68);
     /// Each account's reported and rescued senders, and its correspondents: `filter/inbound`.
     SENDER_HISTORY = SharedTableId(69);
 }

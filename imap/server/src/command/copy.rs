@@ -61,7 +61,10 @@ pub(crate) async fn run(
     let copied = copied.map_err(suggest_create)?;
     if let Some(trainer) = session.context.trainer() {
         let action = match is_within {
-            true => UserMailAction::Copied { from: mailbox },
+            true => UserMailAction::Copied {
+                from: mailbox,
+                uids: &copied.from,
+            },
             false => UserMailAction::Appended,
         };
         trainer.record_action(to.owner, copied.mailbox, &copied.to, action);

@@ -12,6 +12,7 @@ mod pipeline;
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use mailrook_bayes::UserMailAction;
 use mailrook_imap_proto::{
     command::{FetchCommand, FetchItem, SectionText},
     response::ImapResponseCode,
@@ -551,6 +552,14 @@ impl<'s> Fetcher<'s> {
         };
         if stored.changed.is_empty() {
             return Ok(None);
+        }
+        // A client that fetches several messages at once is downloading them.
+        if let Some(trainer) = self.context.trainer()
+            && self.account.id == self.selected.account
+            && super::store::names_one_message(&self.plan.fetch.set)
+        {
+            let (owner, mailbox) = (self.selected.account, self.selected.id);
+            trainer.record_action(owner, mailbox, &stored.changed, UserMailAction::Read);
         }
         // Re-read the entries; otherwise this session's change would mask concurrent changes by
         // other sessions.

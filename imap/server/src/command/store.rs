@@ -46,14 +46,15 @@ pub(crate) async fn run(session: &mut ImapSession, store: &StoreCommand) -> Comm
     let result = store_in_steps(session, store, &mut stored).await;
     let context = Arc::clone(&session.context);
     if let Some(trainer) = context.trainer() {
+        let user = session.account()?.id;
         let selected = session.selected()?;
-        let (update, flags) = (store.update, store.flags.clone());
-        trainer.record_action(
-            selected.account,
-            selected.id,
-            &stored.changed,
-            UserMailAction::Flagged { update, flags },
-        );
+        let (owner, mailbox) = (selected.account, selected.id);
+        let (update, flags) = (store.update, &store.flags);
+        let action = UserMailAction::Flagged { update, flags };
+        trainer.record_action(owner, mailbox, &stored.changed, action);
+        if user == owner && opens_one_message(store) {
+            trainer.record_action(owner, mailbox, &stored.changed, UserMailAction::Read);
+        }
     }
     result?;
     let done = TaggedResponse::ok("STORE completed");
@@ -99,6 +100,20 @@ async fn try_silent_store(
     };
     let stored = change(session, &uids, &conditional).await?;
     Ok(stored.modified.is_empty().then_some((uids, stored)))
+}
+
+/// Clients prefetch bodies with `BODY.PEEK`, so only this flag shows that a message was opened.
+/// Setting it on several messages is "mark all read".
+fn opens_one_message(store: &StoreCommand) -> bool {
+    store.update != FlagUpdate::Remove
+        && store.flags.system.contains(SystemFlags::SEEN)
+        && !store.flags.system.contains(SystemFlags::DELETED)
+        && names_one_message(&store.set)
+}
+
+/// True for a single number, or `*`.
+pub(super) fn names_one_message(set: &SequenceSet) -> bool {
+    matches!(set, SequenceSet::Ranges(ranges) if matches!(ranges[..], [one] if one.start == one.end))
 }
 
 fn is_single_number(set: &SequenceSet) -> bool {

@@ -27,7 +27,8 @@ async fn taught() -> (Rig, Arc<JunkClassifier>, Wire) {
     let rig = Rig::new().await;
     rig.add_numbered(5).await;
     let model = JunkClassifier::new(Arc::new(rig.twin.clone()));
-    let trainer = JunkTrainer::start(Arc::clone(&model), Arc::new(rig.twin.clone()));
+    let store = Arc::new(rig.twin.clone());
+    let trainer = JunkTrainer::with_ham_delay(Arc::clone(&model), store, Some(Duration::ZERO));
     rig.context.set_trainer(trainer);
     let wire = rig.selected().await;
     (rig, model, wire)
@@ -64,6 +65,44 @@ async fn keywords_and_answers_teach() {
     wire.play("C: a3 STORE 1,3 +FLAGS (\\Answered)\nS~ a3 OK ...")
         .await;
     learnt(&rig, &model, 1, 2).await;
+}
+
+#[tokio::test]
+async fn opening_a_message_teaches_ham_but_marking_all_read_does_not() {
+    let (rig, model, mut wire) = taught().await;
+    for command in [
+        "STORE 1:* +FLAGS (\\Seen)",
+        "STORE 1:* -FLAGS (\\Seen)",
+        "FETCH 1:2 BODY[]",
+        "FETCH 3 BODY.PEEK[]",
+        "STORE 4 +FLAGS.SILENT (\\Seen)",
+        "FETCH 5 BODY[]",
+    ] {
+        wire.play(&format!("C: a1 {command}\nS~ a1 OK ...")).await;
+    }
+    learnt(&rig, &model, 0, 2).await;
+    wire.play("C: a2 MOVE 5 Junk\nS~ a2 OK ...").await;
+    learnt(&rig, &model, 1, 1).await;
+}
+
+#[tokio::test]
+async fn usual_names_and_subfolders_of_junk_and_trash_teach_no_ham() {
+    let (rig, model, mut wire) = taught().await;
+    for command in [
+        "MOVE 1:2 Junk",
+        "CREATE Spam",
+        "MOVE 1 Spam",
+        "SELECT Junk",
+        "CREATE \"Deleted Messages\"",
+        "MOVE 1 \"Deleted Messages\"",
+        "CREATE Junk/Checked",
+        "MOVE 1 Junk/Checked",
+    ] {
+        wire.play(&format!("C: a1 {command}\nS~ a1 OK ...")).await;
+        rig.context.trainer().unwrap().flush().await;
+    }
+    let stats = model.stats(Some(rig.account)).await.unwrap();
+    assert_eq!((stats.junk, stats.good), (3, 0));
 }
 
 #[tokio::test]

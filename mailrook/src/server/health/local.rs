@@ -20,7 +20,7 @@ use mailrook_web::PROXY_WATCH;
 
 use crate::{
     logging, process,
-    server::{clock, running_server::RunningServer},
+    server::{clock, rspamd_training, running_server::RunningServer},
 };
 
 /// Time for which the status reports a dropped log line.
@@ -79,6 +79,8 @@ impl RunningServer {
         let mut problems: Vec<Finding> = hooks
             .filter_map(|hook| failing_filter(host, &hook))
             .collect();
+        let controllers = self.rspamd_controllers.iter();
+        problems.extend(controllers.filter_map(|one| rspamd_training::problem(host, one)));
         problems.extend(
             node.iter()
                 .flat_map(|node| clock::problems(self, host, node)),

@@ -142,6 +142,6 @@ async fn copy_email(
         key: context.creation_key(creation),
     };
     let copy = to.create_email(names, copy).await?;
-    to.train_copied(&copy);
+    to.train_appended(&copy);
     Ok((id, copy, steps))
 }

@@ -135,6 +135,7 @@ async fn import_email(
         key: context.creation_key(creation),
     };
     let email = account.create_email(names, email).await?;
+    account.train_appended(&email);
     Ok((email, steps))
 }
 

@@ -431,6 +431,35 @@ async fn the_junk_filter_learns_from_moves_and_keywords() {
 }
 
 #[tokio::test]
+async fn opening_a_thread_teaches_ham_but_marking_all_read_does_not() {
+    let rig = Rig::new().await;
+    for subject in ["one", "two", "three"] {
+        let message = format!("Subject: {subject}\r\n\r\ntext\r\n");
+        rig.append("INBOX", &message, 1, SystemFlags::NONE).await;
+    }
+    let (ids, seen) = (rig.query(json!({})).await, json!({"keywords/$seen": true}));
+    for update in [
+        json!({&ids[0]: seen, &ids[1]: seen}),
+        json!({&ids[2]: seen}),
+    ] {
+        rig.call("Email/set", json!({"update": update}))
+            .await
+            .unwrap();
+    }
+    let learnt = async {
+        loop {
+            let good = rig.bayes.stats(None).await.unwrap().good;
+            if good > 0 {
+                break good;
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
+    };
+    let learnt = tokio::time::timeout(std::time::Duration::from_secs(30), learnt).await;
+    assert_eq!(learnt, Ok(1));
+}
+
+#[tokio::test]
 async fn import_converts_line_endings_and_encodes_binary_parts() {
     let rig = Rig::new().await;
     let inbox = rig.mailbox("Inbox").await;

@@ -98,7 +98,11 @@ impl Rig {
         let methods = MailMethods::new(Arc::new(store.clone()), files, MESSAGE_BYTES_MAX);
         let methods = methods.with_sharing(Arc::new(store.clone()), Arc::new(store.clone()));
         let bayes = JunkClassifier::new(Arc::new(store.clone()));
-        let trainer = JunkTrainer::start(Arc::clone(&bayes), Arc::new(store.clone()));
+        let trainer = JunkTrainer::with_ham_delay(
+            Arc::clone(&bayes),
+            Arc::new(store.clone()),
+            Some(Default::default()),
+        );
         let methods = Arc::new(methods.with_trainer(trainer));
         Rig {
             bayes,

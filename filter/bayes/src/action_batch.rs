@@ -1,0 +1,219 @@
+//! Turns a batch of one account's actions into verdicts and candidates for ham.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    iter::successors,
+    sync::Arc,
+};
+
+use futures::future::try_join_all;
+use mailrook_store_api::StoreError;
+use mailrook_types::{AccountId, BlobHash, TrainingLabel};
+
+use crate::{
+    MessageVerdict, VerdictSource,
+    action_queue::{ActionKind, QueuedAction},
+    dispatch::{RETRY_DELAYS, RecordedVerdict, retry},
+    mailbox_role::{MailboxRole, MailboxRoles, read_roles},
+    stored_message::{Location, StoredMessage, find_messages},
+    trainer::TrainerState,
+    user_action::Intent,
+};
+
+/// Content that a worker holds at once: a full batch of typical mail.
+const ROUND_BYTES_MAX: u32 = 4 << 20;
+
+/// Messages that a worker reads and tokenises concurrently.
+const CONCURRENT_READS: usize = 8;
+
+/// Number of later moves through which a message is followed.
+const MOVES_FOLLOWED_MAX: usize = 16;
+
+/// New labels of distinct messages, which are applied together.
+type Round = Vec<(StoredMessage, Option<TrainingLabel>)>;
+
+/// Effects of a batch.
+#[derive(Default)]
+struct BatchPlan {
+    rounds: Vec<Round>,
+    kept: BTreeMap<BlobHash, Location>,
+}
+
+impl BatchPlan {
+    fn add_verdict(&mut self, message: StoredMessage, label: Option<TrainingLabel>) {
+        self.kept.remove(&message.hash);
+        let open = self.rounds.last_mut().filter(|round| {
+            round.iter().all(|(other, _)| other.hash != message.hash)
+                && round.iter().map(|(other, _)| other.read_size).sum::<u32>() < ROUND_BYTES_MAX
+        });
+        match open {
+            Some(round) => round.push((message, label)),
+            None => self.rounds.push(vec![(message, label)]),
+        }
+    }
+}
+
+/// Actions of one turn.
+pub(crate) struct ActionBatch<'a> {
+    pub(crate) state: &'a TrainerState,
+    pub(crate) account: AccountId,
+    pub(crate) actions: Vec<QueuedAction>,
+}
+
+impl ActionBatch<'_> {
+    /// Applies the actions. Each step is retried on its own, so that no sink gets a verdict twice.
+    pub(crate) async fn apply(&self) -> Result<(), StoreError> {
+        let (model, account) = (&self.state.model, self.account);
+        let plan = retry(RETRY_DELAYS, || self.plan()).await?;
+        for round in &plan.rounds {
+            let verdicts = retry(RETRY_DELAYS, || self.read(round)).await?;
+            let samples = Vec::from_iter(verdicts.iter().map(MessageVerdict::to_sample));
+            model.publish(Some(account), verdicts, RETRY_DELAYS).await?;
+            retry(RETRY_DELAYS, || model.learn_from_user(account, &samples)).await?;
+        }
+        retry(RETRY_DELAYS, || {
+            self.state.kept_mail.add(account, &plan.kept)
+        })
+        .await
+    }
+
+    async fn plan(&self) -> Result<BatchPlan, StoreError> {
+        const JUNK: Option<TrainingLabel> = Some(TrainingLabel::Junk);
+        let (model, account) = (&self.state.model, self.account);
+        let intents = self.intents().await?;
+        let found = self.find(intents).await?;
+        let hashes = Vec::from_iter(found.iter().map(|(_, _, message)| message.hash));
+        let records = model.recorded_verdicts(Some(account), &hashes).await?;
+        let mut planned = HashMap::<BlobHash, RecordedVerdict>::new();
+        let mut plan = BatchPlan::default();
+        for ((intent, location, message), record) in found.into_iter().zip(records) {
+            let hash = message.hash;
+            let record = planned.get(&hash).copied().or(record);
+            let mut previous = record.and_then(|record| record.label);
+            if record.is_none() && matches!(intent, Intent::Dispute | Intent::Withdraw) {
+                // Version 0.3.0 kept verdicts only in the model.
+                previous = model.learnt_label(account, hash).await?;
+            }
+            // Clients remove `$Junk` before they set `$NotJunk`, so a withdrawn report counts.
+            let was_spam = previous == JUNK || record.is_some();
+            let label = match intent {
+                Intent::Report => JUNK,
+                Intent::Rescue => Some(TrainingLabel::Good),
+                Intent::Dispute if was_spam => Some(TrainingLabel::Good),
+                Intent::Withdraw if previous == JUNK => None,
+                Intent::Keep if record.is_none() && !message.is_flagged_as_spam() => {
+                    plan.kept.insert(hash, location);
+                    continue;
+                }
+                Intent::Dispute | Intent::Withdraw | Intent::Keep => continue,
+            };
+            // The model may have been reset since the previous verdict.
+            let is_repeat = previous == label
+                && (planned.contains_key(&hash)
+                    || model.learnt_label(account, hash).await? == label);
+            if !is_repeat {
+                planned.insert(hash, RecordedVerdict { label });
+                plan.add_verdict(message, label);
+            }
+        }
+        Ok(plan)
+    }
+
+    async fn intents(&self) -> Result<Vec<(Intent, Location)>, StoreError> {
+        let roles = self.roles().await?;
+        let mut intents = Vec::new();
+        for action in &self.actions {
+            intents.extend(intent_of(action, &roles).map(|intent| (intent, action.location)));
+        }
+        let has_guesses = intents.iter().any(|(intent, _)| *intent == Intent::Keep);
+        if has_guesses && !self.state.model.wants_guesses(self.account).await {
+            intents.retain(|(intent, _)| *intent != Intent::Keep);
+        }
+        Ok(intents)
+    }
+
+    async fn roles(&self) -> Result<Arc<MailboxRoles>, StoreError> {
+        let cached = self.state.roles.get(&self.account).filter(|roles| {
+            self.actions.iter().all(|action| {
+                let source = match action.kind {
+                    ActionKind::Copied { from, .. } => from,
+                    _ => action.location,
+                };
+                roles.contains_key(&source.0) && roles.contains_key(&action.location.0)
+            })
+        });
+        if let Some(roles) = cached {
+            return Ok(roles);
+        }
+        let roles = Arc::new(read_roles(&*self.state.store, self.account).await?);
+        self.state.roles.insert(self.account, Arc::clone(&roles));
+        Ok(roles)
+    }
+
+    /// Finds the messages, also those that the user has moved on since.
+    async fn find(
+        &self,
+        mut intents: Vec<(Intent, Location)>,
+    ) -> Result<Vec<(Intent, Location, StoredMessage)>, StoreError> {
+        let mut found = HashMap::<Location, StoredMessage>::new();
+        let mut wanted = Vec::from_iter(intents.iter().map(|(_, location)| *location));
+        for _ in 0..MOVES_FOLLOWED_MAX {
+            let more = find_messages(&*self.state.store, self.account, &wanted).await?;
+            found.extend(more);
+            if wanted.iter().all(|location| found.contains_key(location)) {
+                break;
+            }
+            let moves = self.moves();
+            wanted.clear();
+            for (_, location) in &mut intents {
+                let later = successors(moves.get(&*location), |at| moves.get(*at));
+                let last = later.take(MOVES_FOLLOWED_MAX).last().copied();
+                if let Some(last) = last.filter(|_| !found.contains_key(&*location)) {
+                    *location = last;
+                    wanted.push(last);
+                }
+            }
+        }
+        Ok((intents.into_iter())
+            .filter_map(|(intent, at)| Some((intent, at, found.get(&at)?.clone())))
+            .collect())
+    }
+
+    /// Maps the sources of the account's pending moves to their destinations.
+    fn moves(&self) -> HashMap<Location, Location> {
+        let queue = self.state.queue.lock();
+        let mut moves = HashMap::new();
+        for action in self.actions.iter().chain(queue.actions(self.account)) {
+            if let ActionKind::Copied { from, .. } = action.kind {
+                moves.insert(from, action.location);
+            }
+        }
+        moves
+    }
+
+    async fn read(&self, round: &Round) -> Result<Vec<MessageVerdict>, StoreError> {
+        let (store, mut verdicts) = (&*self.state.store, Vec::new());
+        for some in round.chunks(CONCURRENT_READS) {
+            let mut reads = Vec::new();
+            for (message, label) in some {
+                reads.push(message.read_verdict(store, self.account, *label, VerdictSource::User));
+            }
+            let read = try_join_all(reads).await?;
+            verdicts.extend(read.into_iter().flatten());
+        }
+        Ok(verdicts)
+    }
+}
+
+fn intent_of(action: &QueuedAction, roles: &MailboxRoles) -> Option<Intent> {
+    let role = *roles.get(&action.location.0)?;
+    match action.kind {
+        ActionKind::Appended => (role == MailboxRole::Junk).then_some(Intent::Report),
+        ActionKind::Marked(intent) => intent.in_mailbox(role),
+        ActionKind::Copied { from, is_bulk } => {
+            // The source may have been deleted once it was empty.
+            let from = roles.get(&from.0).copied().unwrap_or(MailboxRole::Trash);
+            Intent::of_move(from, role).filter(|intent| !is_bulk || *intent != Intent::Keep)
+        }
+    }
+}

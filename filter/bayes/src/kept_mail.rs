@@ -1,0 +1,417 @@
+//! Learns ham from mail that users read, answer or file, and then keep.
+//!
+//! Such a message is a *candidate* for a waiting period. Candidates and the times of their checks
+//! are rows in the cluster-wide tables, so any node can continue after a restart. Checks are
+//! idempotent, and need no lease.
+//!
+//! A new site cannot wait a day for its first ham. It learns a candidate *early*, checks it again
+//! at growing intervals, and unlearns it if it is deleted within the period.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::future::{join_all, try_join_all};
+use mailrook_store_api::{
+    Mailstore, StoreError,
+    shared_state::{Change, Codec, Table},
+    table_ids,
+};
+use mailrook_supervisor::record_result;
+use mailrook_types::{AccountId, BlobHash, FlagUpdate, SystemFlags, Timestamp, TrainingLabel};
+use serde::{Deserialize, Serialize};
+use tokio::{
+    sync::Notify,
+    time::{sleep, timeout},
+};
+
+use crate::{
+    JunkClassifier, MessageTokens, TrainingSample,
+    dispatch::message_key,
+    mailbox_role::{MailboxRole, read_roles},
+    stored_message::{Location, by_mailbox, find_messages, has_field},
+    user_action::Intent,
+};
+
+/// Keyed by [`message_key`].
+const CANDIDATES: Table<Candidate> =
+    Table::new(table_ids::HAM_CANDIDATES, Codec::VERSIONED).discarding_undecodable();
+
+/// Number of new candidates, keyed by account and day.
+const DAILY_COUNTS: Table<i64> = Table::new(table_ids::HAM_CANDIDATES, Codec::COUNTER);
+
+/// Keyed by the time of the check, then [`message_key`].
+const CHECKS: Table<(AccountId, BlobHash)> = Table::new(table_ids::HAM_CHECKS, Codec::VERSIONED);
+
+/// Default waiting period: mail that is opened on a phone is often sorted hours later.
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// Wait before early learning. It skips mail that a client opens only as the user deletes it.
+const EARLY_DELAY: Duration = Duration::from_secs(2);
+
+/// Ham in the site model at which early learning ends, because more improves it little.
+const EARLY_HAM_MAX: u32 = 1_000;
+
+/// New candidates per account and day: more than a person reads.
+const CANDIDATES_PER_DAY_MAX: i64 = 2_000;
+
+/// Time for which rows outlive the waiting period, in case the server is down.
+const ROW_GRACE: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// Checks per batch.
+const CHECKS_PAGE: u32 = 100;
+
+/// Changes per write. A candidate may have 25 KB of tokens.
+const CHANGES_PER_WRITE: usize = 16;
+
+/// Time for which a due check waits for its candidate's row: longer than a failover.
+const WRITE_SECONDS_MAX: i64 = 30;
+
+/// Poll intervals: while a check of a short wait is near, and otherwise.
+const BUSY_POLL: Duration = Duration::from_millis(500);
+const IDLE_POLL: Duration = Duration::from_secs(60);
+
+/// Message that is ham if it stays.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Candidate {
+    location: Location,
+    /// Start and end of the waiting period.
+    since: Timestamp,
+    until: Timestamp,
+    /// Tokens that were learnt early. Unlearning needs them when the message is gone.
+    learnt: Option<String>,
+}
+
+impl Candidate {
+    fn expiry(&self) -> Option<Timestamp> {
+        Some(self.until.saturating_add(ROW_GRACE))
+    }
+
+    /// Nodes that check at about the same time choose the same next time, and so write one row.
+    fn next_check(&self, now: Timestamp) -> Timestamp {
+        let mut age = EARLY_DELAY;
+        while age <= now.saturating_since(self.since) {
+            age *= 3;
+        }
+        self.since.saturating_add(age).min(self.until)
+    }
+
+    fn put(&self, account: AccountId, message: BlobHash) -> Change<()> {
+        CANDIDATES.put(&message_key(Some(account), message), self, self.expiry())
+    }
+
+    fn schedule(&self, account: AccountId, message: BlobHash, due: Timestamp) -> Change<()> {
+        let key = [time_key(due), message_key(Some(account), message)].concat();
+        CHECKS.put(&key, &(account, message), self.expiry())
+    }
+}
+
+/// Learner of kept mail.
+pub(crate) struct KeptMail {
+    pub(crate) model: Arc<JunkClassifier>,
+    pub(crate) store: Arc<dyn Mailstore>,
+    /// Configured waiting period, which turns early learning off.
+    pub(crate) delay: Option<Duration>,
+    /// Signals a new check that is due before the next idle poll.
+    pub(crate) scheduled: Notify,
+}
+
+impl KeptMail {
+    /// Starts the waiting period of messages, or notes their new location.
+    pub(crate) async fn add(
+        &self,
+        account: AccountId,
+        messages: &BTreeMap<BlobHash, Location>,
+    ) -> Result<(), StoreError> {
+        if messages.is_empty() {
+            return Ok(());
+        }
+        let (now, wait) = (Timestamp::now(), self.first_wait().await?);
+        let tables = &*self.model.shared;
+        let day = now.since_epoch().as_secs() / DAY.as_secs();
+        let counter = [account.0.to_be_bytes(), day.to_be_bytes()].concat();
+        let room = CANDIDATES_PER_DAY_MAX - DAILY_COUNTS.get(tables, &counter).await?.unwrap_or(0);
+        let hashes = Vec::from_iter(messages.keys().copied());
+        let known = self.candidates(account, &hashes).await?;
+        let mut labels = Vec::new();
+        for message in &hashes {
+            labels.push(self.model.learnt_label(account, *message));
+        }
+        let labels = try_join_all(labels).await?;
+        let (mut changes, mut added) = (Vec::new(), 0);
+        for ((&message, &location), (known, label)) in
+            messages.iter().zip(known.into_iter().zip(labels))
+        {
+            match known {
+                Some(known) if known.location != location => {
+                    changes.push(Candidate { location, ..known }.put(account, message));
+                }
+                None if label.is_none() && added < room => {
+                    let new = Candidate {
+                        location,
+                        since: now,
+                        until: now.saturating_add(self.delay.unwrap_or(DAY)),
+                        learnt: None,
+                    };
+                    changes.push(new.put(account, message));
+                    changes.push(new.schedule(account, message, now.saturating_add(wait)));
+                    added += 1;
+                }
+                _ => {}
+            }
+        }
+        if added > 0 {
+            let count = DAILY_COUNTS.add(&counter, added, Some(now.saturating_add(DAY)));
+            changes.push(count.ignore_result());
+        }
+        self.write(changes).await?;
+        if added > 0 && wait <= IDLE_POLL {
+            self.scheduled.notify_one();
+        }
+        Ok(())
+    }
+
+    /// Runs the checks as they become due. Never returns.
+    pub(crate) async fn run(&self) {
+        loop {
+            sleep(BUSY_POLL).await;
+            let polled = self.poll().await;
+            if record_result("ham-training", polled) != Some(true) {
+                let _ = timeout(IDLE_POLL, self.scheduled.notified()).await;
+            }
+        }
+    }
+
+    /// Returns true if the next poll should come soon.
+    async fn poll(&self) -> Result<bool, StoreError> {
+        let now = Timestamp::now();
+        let near = Vec::new()..time_key(now.saturating_add(IDLE_POLL));
+        let (near, unread) = CHECKS.scan_descending(&*self.model.shared, near, 1).await?;
+        if near.rows.is_empty() && unread.is_none() {
+            return Ok(false);
+        }
+        self.check_due(now).await?;
+        Ok(self.first_wait().await? <= IDLE_POLL)
+    }
+
+    /// Runs the checks that are due before `now`. One account's failure does not stop the others.
+    pub(crate) async fn check_due(&self, now: Timestamp) -> Result<(), StoreError> {
+        let (mut unread, mut result) = (Some(time_key(now)), Ok(()));
+        while let Some(end) = unread {
+            let page = CHECKS.scan_descending(&*self.model.shared, Vec::new()..end, CHECKS_PAGE);
+            let (page, rest) = page.await?;
+            unread = rest;
+            let mut accounts = BTreeMap::<AccountId, Vec<_>>::new();
+            for (key, (account, message)) in page.rows {
+                accounts.entry(account).or_default().push((key, message));
+            }
+            for (account, checks) in accounts {
+                let checked = self.check(account, checks, now).await;
+                result = result.and(checked);
+            }
+        }
+        result
+    }
+
+    async fn check(
+        &self,
+        account: AccountId,
+        checks: Vec<(Vec<u8>, BlobHash)>,
+        now: Timestamp,
+    ) -> Result<(), StoreError> {
+        let messages = Vec::from_iter(checks.iter().map(|check| check.1));
+        let candidates = self.candidates(account, &messages).await?;
+        let locations = Vec::from_iter(candidates.iter().flatten().map(|one| one.location));
+        let kept = self.still_kept(account, &locations).await?;
+        let verdicts = self.model.recorded_verdicts(Some(account), &messages);
+        let verdicts = verdicts.await?;
+        let (mut changes, mut unlearnt, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
+        for ((key, message), (candidate, verdict)) in
+            checks.into_iter().zip(candidates.into_iter().zip(verdicts))
+        {
+            let Some(candidate) = candidate else {
+                // The candidate may be on another shard, and not written yet.
+                if key < time_key(Timestamp::from_secs(now.as_secs() - WRITE_SECONDS_MAX)) {
+                    changes.push(CHECKS.delete(&key));
+                }
+                continue;
+            };
+            let is_kept = kept.contains(&candidate.location);
+            changes.push(
+                match is_kept && verdict.is_none() && now < candidate.until {
+                    true => candidate.schedule(account, message, candidate.next_check(now)),
+                    false => CANDIDATES.delete(&message_key(Some(account), message)),
+                },
+            );
+            changes.push(CHECKS.delete(&key));
+            match (verdict, is_kept, candidate.learnt.as_deref()) {
+                (None, true, None) => unlearnt.push((message, candidate.clone())),
+                (None, false, Some(text)) => {
+                    let tokens = MessageTokens::from_text(text).ok();
+                    deleted.extend(tokens.map(|tokens| sample(message, tokens, None)));
+                }
+                _ => {}
+            }
+        }
+        self.learn(account, unlearnt, now).await?;
+        self.unlearn(account, deleted).await?;
+        self.write(changes).await
+    }
+
+    async fn learn(
+        &self,
+        account: AccountId,
+        candidates: Vec<(BlobHash, Candidate)>,
+        now: Timestamp,
+    ) -> Result<(), StoreError> {
+        if candidates.is_empty() || !self.model.wants_guesses(account).await {
+            return Ok(());
+        }
+        let locations = Vec::from_iter(candidates.iter().map(|(_, one)| one.location));
+        let found = find_messages(&*self.store, account, &locations).await?;
+        let (mut samples, mut changes) = (Vec::new(), Vec::new());
+        for (message, mut candidate) in candidates {
+            // A restore can put another message at the location.
+            let stored = found.get(&candidate.location);
+            let Some(stored) = stored.filter(|stored| stored.hash == message) else {
+                continue;
+            };
+            let Some((content, tokens)) = stored.read(&*self.store, account).await? else {
+                continue;
+            };
+            // RFC 3834 §5. Automatic replies and bounces often quote spam.
+            if has_field(&content, "auto-submitted:", "auto-replied") {
+                continue;
+            }
+            if now < candidate.until {
+                candidate.learnt = Some(tokens.training_text());
+                changes.push(candidate.put(account, message));
+            }
+            samples.push(sample(message, tokens, Some(TrainingLabel::Good)));
+        }
+        self.model.learn_from_user(account, &samples).await?;
+        self.write(changes).await
+    }
+
+    async fn unlearn(
+        &self,
+        account: AccountId,
+        deleted: Vec<TrainingSample>,
+    ) -> Result<(), StoreError> {
+        let mut samples = Vec::new();
+        for sample in deleted {
+            let label = self.model.learnt_label(account, sample.message).await?;
+            if label == Some(TrainingLabel::Good) {
+                samples.push(sample);
+            }
+        }
+        if samples.is_empty() {
+            return Ok(());
+        }
+        self.model.learn_from_user(account, &samples).await?;
+        // A move to Junk looks like a deletion until its verdict is recorded. If that has happened
+        // meanwhile, its label may just have been removed.
+        let messages = Vec::from_iter(samples.iter().map(|sample| sample.message));
+        let verdicts = self.model.recorded_verdicts(Some(account), &messages);
+        let verdicts = verdicts.await?;
+        for (sample, verdict) in samples.iter_mut().zip(verdicts) {
+            sample.label = verdict.and_then(|verdict| verdict.label);
+        }
+        samples.retain(|sample| sample.label.is_some());
+        self.model.learn_from_user(account, &samples).await?;
+        Ok(())
+    }
+
+    /// Time from an action to the first check.
+    async fn first_wait(&self) -> Result<Duration, StoreError> {
+        if let Some(delay) = self.delay {
+            return Ok(delay);
+        }
+        let lacks_ham = self.model.stats(None).await?.good < EARLY_HAM_MAX;
+        Ok(if lacks_ham { EARLY_DELAY } else { DAY })
+    }
+
+    async fn still_kept(
+        &self,
+        account: AccountId,
+        locations: &[Location],
+    ) -> Result<HashSet<Location>, StoreError> {
+        let roles = read_roles(&*self.store, account).await?;
+        let mut kept = HashSet::new();
+        for (mailbox, uids) in by_mailbox(locations) {
+            if roles.get(&mailbox) != Some(&MailboxRole::Ordinary) {
+                continue;
+            }
+            let entries = self.store.index(account, mailbox, uids, CHECKS_PAGE);
+            for entry in entries.await?.unwrap_or_default() {
+                if !entry.flags.system.contains(SystemFlags::DELETED)
+                    && Intent::of_flags(FlagUpdate::Add, &entry.flags) != Some(Intent::Report)
+                {
+                    kept.insert((mailbox, entry.uid));
+                }
+            }
+        }
+        Ok(kept)
+    }
+
+    async fn candidates(
+        &self,
+        account: AccountId,
+        messages: &[BlobHash],
+    ) -> Result<Vec<Option<Candidate>>, StoreError> {
+        let mut reads = Vec::new();
+        for message in messages {
+            let key = message_key(Some(account), *message);
+            reads.push(async move { CANDIDATES.get(&*self.model.shared, &key).await });
+        }
+        try_join_all(reads).await
+    }
+
+    async fn write(&self, mut changes: Vec<Change<()>>) -> Result<(), StoreError> {
+        let mut writes = Vec::new();
+        while !changes.is_empty() {
+            let some = changes.split_off(changes.len().saturating_sub(CHANGES_PER_WRITE));
+            writes.push(Change::apply_all(&*self.model.shared, some));
+        }
+        let results = join_all(writes).await;
+        results.into_iter().try_for_each(|result| result.map(drop))
+    }
+}
+
+/// Builds a guess, or its withdrawal.
+fn sample(
+    message: BlobHash,
+    tokens: MessageTokens,
+    label: Option<TrainingLabel>,
+) -> TrainingSample {
+    TrainingSample {
+        message,
+        tokens,
+        label,
+        is_guess: label.is_some(),
+    }
+}
+
+fn time_key(time: Timestamp) -> Vec<u8> {
+    time.0.to_be_bytes().to_vec()
+}
+
+#[cfg(test)]
+mod tests {
+    use mailrook_types::{MailboxId, Uid};
+
+    use super::*;
+
+    #[test]
+    fn candidate_keeps_its_format() {
+        let candidate = Candidate {
+            location: (MailboxId(7), Uid::MIN),
+            since: Timestamp(2),
+            until: Timestamp(3),
+            learnt: Some("t".to_owned()),
+        };
+        assert_eq!(CANDIDATES.encode(&candidate), [0, 7, 1, 4, 6, 1, 1, b't']);
+    }
+}
