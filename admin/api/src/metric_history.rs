@@ -45,6 +45,12 @@ pub struct MetricPoint {
     pub rejected: Option<u64>,
     /// Messages classified as spam.
     pub spam: Option<u64>,
+    /// Copies delivered to Junk, plus messages rejected for their spam score.
+    pub spam_caught: Option<u64>,
+    /// Messages that users reported as spam.
+    pub spam_reported: Option<u64>,
+    /// Messages that users rescued from Junk.
+    pub spam_rescued: Option<u64>,
     /// Mean time from the end of a message's data to its acceptance, in microseconds.
     pub accept_latency_us: Option<u64>,
     /// Largest sampled number of messages in the outbound queue.

@@ -46,7 +46,7 @@ pub use crashes::Crashes;
 pub use formation::{cluster_secret_problem, foreign_cluster_problems};
 pub use forwarder::{default_gateways, forwarder_problem, reverse_proxy_problem};
 pub use garbage::{add_garbage_metrics, garbage_problems};
-pub use history::{HistoryHealth, MailCounters, read_history, record_history};
+pub use history::{HistoryHealth, MailCounters, SpamOutcomes, read_history, record_history};
 pub use jobs::{add_job_metrics, job_problem};
 pub use latency::{add_latency_metrics, has_healthy_substitute, latency_problem};
 pub use leaderless::LeaderlessGroups;

@@ -2,16 +2,17 @@
 //!
 //! Steps are numbered from the Unix epoch, and grouped into blocks of [`BLOCK_STEPS`]. Each block
 //! is one entry that all nodes add to. Its key is `STEP_SECONDS/BLOCK_NUMBER`, and its value is a
-//! version byte followed by a [`Block`] in postcard.
+//! version byte followed by a [`Block`] in postcard, and then by its spam outcomes. Release 0.3.0
+//! ignores those trailing bytes, and drops them if it adds to the block.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, mem};
 
 use mailrook_admin_api::{HistoryRange, MetricPoint};
 use mailrook_store_api::StoreError;
 use mailrook_types::{NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::sample::Sample;
+use super::sample::{Sample, SpamOutcomes};
 
 /// Version of the encoding.
 const VERSION: u8 = 1;
@@ -77,6 +78,8 @@ pub(super) struct Block {
     /// Recorded steps, by offset in the block.
     steps: BTreeMap<u8, Sample>,
     writers: BTreeMap<NodeId, Contribution>,
+    #[serde(skip)]
+    outcomes: BTreeMap<u8, SpamOutcomes>,
 }
 
 /// One node's contribution to a block.
@@ -93,7 +96,7 @@ impl Block {
     pub fn decode(stored: Option<&[u8]>) -> Result<Block, StoreError> {
         let block = match stored {
             None => Some(Block::default()),
-            Some([VERSION, body @ ..]) => postcard::from_bytes(body).ok(),
+            Some([VERSION, body @ ..]) => Block::decode_body(body).ok(),
             Some(_) => None,
         };
         block.ok_or_else(|| {
@@ -101,15 +104,27 @@ impl Block {
         })
     }
 
+    fn decode_body(body: &[u8]) -> Result<Block, postcard::Error> {
+        let (mut block, rest) = postcard::take_from_bytes::<Block>(body)?;
+        if !rest.is_empty() {
+            block.outcomes = postcard::from_bytes(rest)?;
+        }
+        Ok(block)
+    }
+
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(self, vec![VERSION]).expect("maps of numbers can be encoded")
+        postcard::to_extend(&(self, &self.outcomes), vec![VERSION])
+            .expect("maps of numbers can be encoded")
     }
 
     /// Adds a node's sample to a step, unless the block already includes that sample.
-    pub fn add(&mut self, node: NodeId, id: i64, step: i64, sample: Sample) {
+    pub fn add(&mut self, node: NodeId, id: i64, step: i64, mut sample: Sample) {
         let writer = self.writers.entry(node).or_default();
         if writer.last_sample.replace(id) != Some(id) {
             writer.offsets |= 1 << offset(step);
+            let added = mem::take(&mut sample.counters.outcomes);
+            let outcomes = self.outcomes.entry(offset(step)).or_default();
+            *outcomes = outcomes.zip(added, u64::saturating_add);
             self.steps.entry(offset(step)).or_default().merge(sample);
         }
     }
@@ -120,8 +135,9 @@ impl Block {
         let nodes = writers
             .map(|writer| (writer.offsets >> offset(step)) & 1)
             .sum();
+        let outcomes = self.outcomes.get(&offset(step)).copied();
         match self.steps.get(&offset(step)) {
-            Some(sample) => sample.to_point(time, nodes),
+            Some(sample) => sample.to_point(time, nodes, outcomes),
             None => MetricPoint {
                 time,
                 ..MetricPoint::default()

@@ -20,7 +20,7 @@ use mailrook_types::Timestamp;
 
 use block::{Block, Resolution, block_number};
 pub use health::HistoryHealth;
-pub use sample::MailCounters;
+pub use sample::{MailCounters, SpamOutcomes};
 pub use sampler::record_history;
 
 /// Reads the history up to `now`. Entries that cannot be read are reported, and left as gaps.

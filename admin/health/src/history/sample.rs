@@ -20,6 +20,9 @@ pub struct MailCounters {
     pub spam: u64,
     /// Total time that it took to accept the `received` messages, in microseconds.
     pub accept_us: u64,
+    /// Catches and corrections of the spam filter. A block stores them apart from its samples.
+    #[serde(skip)]
+    pub outcomes: SpamOutcomes,
 }
 
 impl MailCounters {
@@ -39,6 +42,28 @@ impl MailCounters {
             rejected: combine(self.rejected, other.rejected),
             spam: combine(self.spam, other.spam),
             accept_us: combine(self.accept_us, other.accept_us),
+            outcomes: self.outcomes.zip(other.outcomes, combine),
+        }
+    }
+}
+
+/// Catches and corrections of the spam filter. Field order is part of the stored format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SpamOutcomes {
+    /// Copies delivered to Junk, and messages rejected for their score.
+    pub caught: u64,
+    /// Messages that users reported as spam.
+    pub reported: u64,
+    /// Messages that users rescued from Junk.
+    pub rescued: u64,
+}
+
+impl SpamOutcomes {
+    pub(super) fn zip(self, other: SpamOutcomes, combine: fn(u64, u64) -> u64) -> SpamOutcomes {
+        SpamOutcomes {
+            caught: combine(self.caught, other.caught),
+            reported: combine(self.reported, other.reported),
+            rescued: combine(self.rescued, other.rescued),
         }
     }
 }
@@ -68,7 +93,7 @@ impl Sample {
         };
     }
 
-    pub fn to_point(self, time: String, nodes: u32) -> MetricPoint {
+    pub fn to_point(self, time: String, nodes: u32, outcomes: Option<SpamOutcomes>) -> MetricPoint {
         let Sample { counters, gauges } = self;
         MetricPoint {
             time,
@@ -79,6 +104,9 @@ impl Sample {
             bounced: Some(counters.bounced),
             rejected: Some(counters.rejected),
             spam: Some(counters.spam),
+            spam_caught: outcomes.map(|outcomes| outcomes.caught),
+            spam_reported: outcomes.map(|outcomes| outcomes.reported),
+            spam_rescued: outcomes.map(|outcomes| outcomes.rescued),
             accept_latency_us: counters.accept_us.checked_div(counters.received),
             queued: gauges.queued,
             disk_free_bytes: gauges.disk_free_bytes,

@@ -117,6 +117,11 @@ fn sample(value: u64) -> Sample {
         counters: MailCounters {
             received: value,
             accept_us: 600,
+            outcomes: SpamOutcomes {
+                caught: 3 * value,
+                reported: 2 * value,
+                rescued: value,
+            },
             ..MailCounters::default()
         },
         gauges: Gauges {
@@ -136,6 +141,11 @@ fn stored_format_is_stable() {
         rejected: 5,
         spam: 6,
         accept_us: 7,
+        outcomes: SpamOutcomes {
+            caught: 11,
+            reported: 12,
+            rescued: 13,
+        },
     };
     let gauges = Gauges {
         queued: None,
@@ -143,8 +153,18 @@ fn stored_format_is_stable() {
     };
     let mut block = Block::default();
     block.add(NodeId(9), 10, 50, Sample { counters, gauges });
-    let mut stored = [1, 1, 2, 1, 2, 3, 4, 5, 6, 7, 0, 1, 172, 2, 1, 9, 1, 20, 4];
+    let released: [u8; 19] = [1, 1, 2, 1, 2, 3, 4, 5, 6, 7, 0, 1, 172, 2, 1, 9, 1, 20, 4];
+    let mut stored = released.to_vec();
+    stored.extend([1, 2, 11, 12, 13]);
     assert_eq!(block.encode(), stored);
+    let earlier = Block::decode(Some(&released)).unwrap();
+    let point = earlier.point(Resolution::DAY, 50);
+    assert_eq!((point.spam, point.spam_caught), (Some(6), None));
+    // Release 0.3.0 decodes a block in this way.
+    assert_eq!(
+        postcard::from_bytes::<Block>(&stored[1..]).unwrap(),
+        earlier
+    );
     assert_eq!(Block::decode(Some(&stored)).unwrap(), block);
     assert_eq!(Resolution::DAY.key(50), b"300/2");
     assert_eq!(Resolution::MONTH.key(50), b"7200/2");
@@ -170,6 +190,10 @@ async fn concurrent_nodes_add_counters_but_not_gauges() {
         assert_eq!(
             (point.received, point.accept_latency_us),
             (Some(6), Some(300))
+        );
+        assert_eq!(
+            [point.spam_caught, point.spam_reported, point.spam_rescued],
+            [Some(18), Some(12), Some(6)]
         );
         assert_eq!((point.queued, point.disk_free_bytes), (Some(3), Some(1)));
     }
@@ -253,6 +277,8 @@ async fn counts_survive_resets_clock_jumps_and_shutdown() {
         [Some(7), Some(0), Some(2), None, Some(4), Some(3)]
     );
     assert_eq!(site.received(HistoryRange::Month, 30).await, [Some(16)]);
+    let month = site.points(HistoryRange::Month, 30).await;
+    assert_eq!(month[0].spam_rescued, Some(16));
     assert_eq!(site.writes.load(Relaxed), 2 * 6);
 }
 

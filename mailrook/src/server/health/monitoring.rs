@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use mailrook_admin_api::ServerStatus;
 use mailrook_admin_cluster::LocalNode;
 use mailrook_admin_server::ServerHost;
-use mailrook_health::{LocalTopology, MailCounters, StatusSource, record_history};
+use mailrook_health::{LocalTopology, MailCounters, SpamOutcomes, StatusSource, record_history};
 use mailrook_supervisor::Supervisor;
 
 use crate::server::running_server::RunningServer;
@@ -53,6 +53,12 @@ fn mail_counters(running: &RunningServer) -> MailCounters {
             read(&filter.junk) + read(&filter.refused_by_score)
         }),
         accept_us: read(&smtp.accept_microseconds),
+        outcomes: SpamOutcomes {
+            caught: read(&smtp.copies_junk)
+                + filter.map_or(0, |filter| read(&filter.refused_by_score)),
+            reported: read(&running.verdicts.reported),
+            rescued: read(&running.verdicts.rescued),
+        },
     }
 }
 

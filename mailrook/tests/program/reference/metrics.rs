@@ -18,7 +18,7 @@ const SECTIONS: &[(&str, &str)] = &[
         "Process",
         "build_ uptime_ consecutive_ resident_ memory_ open_ stderr_",
     ),
-    ("Incoming mail", "smtp_ filter_ hook_"),
+    ("Incoming mail", "smtp_ filter_ spam_ hook_"),
     ("Sieve", "sieve_"),
     (
         "Logins and sessions",

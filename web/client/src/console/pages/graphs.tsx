@@ -18,6 +18,7 @@ import {
   Tabs,
   useLoad,
 } from "../kit/index.ts";
+import { dailyTotals } from "./daily-totals.ts";
 import { axisMax, pathsOf, xOf } from "./graph-geometry.ts";
 
 const POLL_MS = 60_000;
@@ -35,6 +36,16 @@ interface Graph {
 }
 
 const COUNTER = { format: formatCount, isCounter: true };
+
+const SPAM_FILTER: Graph = {
+  title: "Spam filter",
+  series: [
+    ["spam_caught", "Caught"],
+    ["spam_reported", "Reported"],
+    ["spam_rescued", "Rescued"],
+  ],
+  ...COUNTER,
+};
 
 const GRAPHS: Graph[] = [
   {
@@ -58,6 +69,7 @@ const GRAPHS: Graph[] = [
     ],
     ...COUNTER,
   },
+  SPAM_FILTER,
   {
     title: "Delivery failures",
     series: [
@@ -72,9 +84,11 @@ const GRAPHS: Graph[] = [
 
 const textOf = ({ format }: Graph, value?: number | null) => (typeof value === "number" ? format(value) : "no data");
 
-const COLUMNS: Column<MetricPoint>[] = [
-  { title: "Time", value: (point) => point.time, cell: (point) => formatTime(point.time) },
-  ...GRAPHS.flatMap((graph) =>
+const formatDay = (time: string) => new Date(time).toLocaleDateString("en-GB", { dateStyle: "medium" });
+
+const columnsOf = (graphs: Graph[], formatStep: (time: string) => string): Column<MetricPoint>[] => [
+  { title: "Time", value: (point) => point.time, cell: (point) => formatStep(point.time) },
+  ...graphs.flatMap((graph) =>
     graph.series.map(
       ([metric, title]): Column<MetricPoint> => ({
         title,
@@ -107,6 +121,13 @@ export function GraphsPage({ query }: PageProps) {
 
 function Graphs({ points, incomplete, isMonth }: MetricHistory & { isMonth: boolean }) {
   const [cursor, setCursor] = useState(-1);
+  const [dayCursor, setDayCursor] = useState(-1);
+  // Users' corrections are too rare to show a trend in steps of two hours.
+  const days = dailyTotals(
+    points,
+    SPAM_FILTER.series.map(([metric]) => metric),
+  );
+  const daily = { graph: { ...SPAM_FILTER, title: "Spam filter, per day" }, points: days, formatStep: formatDay };
   const style: Intl.DateTimeFormatOptions = isMonth ? { day: "numeric", month: "short" } : { timeStyle: "short" };
   const ticks = TICKS.flatMap((share) => points[Math.round(share * (points.length - 1))] ?? []).map(({ time }) =>
     new Date(time).toLocaleString("en-GB", style),
@@ -115,13 +136,25 @@ function Graphs({ points, incomplete, isMonth }: MetricHistory & { isMonth: bool
     <>
       {incomplete.length > 0 && <Notice tone="warn">Some history is missing: {incomplete.join("; ")}</Notice>}
       <div class="columns">
-        {GRAPHS.map((graph) => (
-          <Chart key={graph.title} {...{ graph, points, ticks, cursor, setCursor }} />
-        ))}
+        {GRAPHS.map((graph) =>
+          isMonth && graph === SPAM_FILTER ? (
+            <Chart key={graph.title} {...daily} ticks={ticks} cursor={dayCursor} setCursor={setDayCursor} />
+          ) : (
+            <Chart key={graph.title} {...{ graph, points, ticks, cursor, setCursor }} />
+          ),
+        )}
       </div>
       <details>
         <summary>Values as a table</summary>
-        <Table label="Values" csv="metrics" columns={COLUMNS} rows={points.toReversed()} />
+        {isMonth && (
+          <Table
+            label={daily.graph.title}
+            csv="spam"
+            columns={columnsOf([SPAM_FILTER], formatDay)}
+            rows={days.toReversed()}
+          />
+        )}
+        <Table label="Values" csv="metrics" columns={columnsOf(GRAPHS, formatTime)} rows={points.toReversed()} />
       </details>
     </>
   );
@@ -131,12 +164,13 @@ interface ChartProps {
   graph: Graph;
   points: MetricPoint[];
   ticks: string[];
+  formatStep?: (time: string) => string;
   /** Index of the point under the pointer in any chart, or -1. */
   cursor: number;
   setCursor: (index: number) => void;
 }
 
-function Chart({ graph, points, ticks, cursor, setCursor }: ChartProps) {
+function Chart({ graph, points, ticks, cursor, setCursor, formatStep = formatTime }: ChartProps) {
   const { title, series, format, isCounter } = graph;
   const known = (metric: Metric) => points.flatMap((point) => point[metric] ?? []);
   const all = series.flatMap(([metric]) => known(metric));
@@ -158,7 +192,7 @@ function Chart({ graph, points, ticks, cursor, setCursor }: ChartProps) {
   return (
     <Card
       title={title}
-      actions={<small class="muted">{pointed ? formatTime(pointed.time) : isCounter ? "total" : "latest"}</small>}
+      actions={<small class="muted">{pointed ? formatStep(pointed.time) : isCounter ? "total" : "latest"}</small>}
     >
       <ul class="legend">
         {series.map(([metric, label], index) => (
