@@ -265,7 +265,8 @@ export class Filters {
     } while (cursor !== null && !stop.aborted);
   }
 
-  private changeRules(edit: (rules: Rule[]) => Rule[]): Promise<void> {
+  /** Saves an edit of the rules, which must be idempotent. */
+  changeRules(edit: (rules: Rule[]) => Rule[]): Promise<void> {
     this.changing.value = this.changing.peek() + 1;
     return this.changeScript(({ own, foreign, include, rules }) => {
       const relink = (rule: Rule) => relinkFolders(rule, this.paths.peek());

@@ -1,4 +1,4 @@
-/** What a message's header says about its sender: whether it is authenticated, and how to unsubscribe. */
+/** What a message's header says about its sender: whether it is authenticated or sends spam, and how to unsubscribe. */
 import type { Email, EmailHeader } from "../jmap/types.ts";
 
 /**
@@ -81,6 +81,13 @@ export function senderVerdict({ headers, from }: Pick<Email, "headers" | "from">
   if (author && domains.some((domain) => domain === author || domain.endsWith(`.${author}`))) return "passed";
   const isTemporary = results.some(([outcome]) => outcome?.endsWith("=temperror"));
   return passes.length > 0 || isTemporary ? "inconclusive" : "unproven";
+}
+
+/** The server's own `X-Spam-Status`, which directly follows its authentication results. */
+export function ownSpamStatus(headers: EmailHeader[]): string | null {
+  const { host, field } = filterField(headers);
+  const status = field && resultsOf(field, host) ? headers[headers.indexOf(field) + 1] : undefined;
+  return isNamed(status, "x-spam-status") ? status.value.slice(0, FIELD_CHARS_MAX) : null;
 }
 
 /** Decodes the ASCII in encoded words (RFC 2047), which some senders use even for URLs. */

@@ -2,6 +2,7 @@
 import { useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import { t } from "../texts/index.ts";
+import { BlockedSenders } from "./blocked-senders.tsx";
 import { useApp } from "./context.ts";
 import { ForwardingForm } from "./forwarding-form.tsx";
 import { IconButton } from "./icons.tsx";
@@ -36,6 +37,7 @@ export function FiltersView() {
           <VacationForm />
           <ForwardingForm />
           <RuleList scripts={scripts} />
+          <BlockedSenders rules={scripts.rules} />
         </>
       )}
     </main>

@@ -5,6 +5,7 @@ import type { Email } from "../jmap/types.ts";
 import { messageFileName } from "../mail/file-names.ts";
 import { formatSize, t } from "../texts/index.ts";
 import { BlobText } from "./blob-text.tsx";
+import { blockCommands } from "./blocked-senders.tsx";
 import { CommandMenu, type MenuCommand } from "./command-menu.tsx";
 import { useApp } from "./context.ts";
 import { Dialog } from "./dialog.tsx";
@@ -45,6 +46,7 @@ export function MessageMenu({ email, canReplyAll, isFixedWidth }: MessageMenuPro
   }
   if (app.filters.isSupported && !app.shown.isShared) {
     commands.push([t("filterLike"), () => void filterLike(app, email).catch((error) => app.reportFailure(error))]);
+    commands.push(...blockCommands(app, email));
   }
   if (isFixedWidth) {
     const label = t(isFixedWidth.value ? "normalFont" : "fixedWidthFont");

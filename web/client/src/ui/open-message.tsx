@@ -17,6 +17,7 @@ import { MessageBody } from "./message-body.tsx";
 import { MessageDetails, otherReplyTo } from "./message-details.tsx";
 import { MessageMenu } from "./message-menu.tsx";
 import { ScheduledNote } from "./scheduled.tsx";
+import { SpamNotes } from "./spam-notes.tsx";
 import { Unsubscribe } from "./unsubscribe.tsx";
 
 export function OpenMessage({ email, onFold }: { email: Email; onFold: () => void }) {
@@ -83,6 +84,7 @@ export function OpenMessage({ email, onFold }: { email: Email; onFold: () => voi
         )}
       </header>
       {hasDetails.value && <MessageDetails email={email} />}
+      <SpamNotes email={email} hasDetails={hasDetails.value} />
       {(verdict === "failed" || verdict === "unproven") && (
         <p class="warning sender-warning">
           <Icon name="warning" />

@@ -2,6 +2,7 @@
 import { useSignal } from "@preact/signals";
 import { useRef } from "preact/hooks";
 import type { Mailbox } from "../jmap/types.ts";
+import { isBlockRule } from "../mail/blocked-senders.ts";
 import type { Scripts } from "../mail/filters.ts";
 import { forwardTargets } from "../mail/rule-checks.ts";
 import { missingFolders } from "../mail/rule-folders.ts";
@@ -12,6 +13,9 @@ import { folderLabel } from "./folder-select.tsx";
 import { Icon, IconButton } from "./icons.tsx";
 import { newRule } from "./rule-editor.tsx";
 import { Group } from "./settings-group.tsx";
+
+/** Blocked senders have their own list. */
+const isListed = (rule: Rule) => !isBlockRule(rule);
 
 function conditionText({ field, header, operator, value }: Condition): string {
   const subject = field === "header" ? header : t(`field.${field}`);
@@ -52,7 +56,7 @@ function RuleItem({ rule, rules, onRemoved }: { rule: Rule; rules: Rule[]; onRem
 
   async function move(step: 1 | -1, button: HTMLButtonElement) {
     await filters.moveRule(rule.id, step, rules[index + step]?.id ?? "");
-    const moved = filters.scripts.value?.rules ?? [];
+    const moved = filters.scripts.value?.rules.filter(isListed) ?? [];
     app.notify(
       t("ruleMoved", { name, position: moved.findIndex(({ id }) => id === rule.id) + 1, count: moved.length }),
     );
@@ -64,9 +68,10 @@ function RuleItem({ rule, rules, onRemoved }: { rule: Rule; rules: Rule[]; onRem
   }
 
   async function remove() {
+    const position = filters.scripts.peek()?.rules.findIndex(({ id }) => id === rule.id) ?? index;
     await filters.removeRule(rule.id);
     onRemoved();
-    app.notify(t("ruleDeleted", { name }), () => void filters.restoreRule(rule, index).catch(report));
+    app.notify(t("ruleDeleted", { name }), () => void filters.restoreRule(rule, position).catch(report));
   }
 
   const mover = (step: 1 | -1) => (
@@ -169,7 +174,7 @@ function ScriptStatus({
 export function RuleList({ scripts }: { scripts: Scripts }) {
   const app = useApp();
   const addButton = useRef<HTMLButtonElement>(null);
-  const { rules } = scripts;
+  const rules = scripts.rules.filter(isListed);
   const enabled = app.filters.enabledRules.value;
   // For commands that remove their own button.
   const restoreFocus = () => addButton.current?.focus();

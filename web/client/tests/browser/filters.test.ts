@@ -183,7 +183,7 @@ test("filters: another program's script is shown, and runs together with the rul
   await save();
   await page.getByText("your rules are not running").waitFor();
   await page.emulateMedia({ colorScheme: "dark" });
-  await expectAccessible(page, ".settings-group:last-child");
+  await expectAccessible(page, ".settings-group:has(.rules)");
   await button("Run both").click();
   await page.getByText("runs first, and then your rules").waitFor();
   await send("Both");
@@ -206,4 +206,32 @@ test("filters: the first matching rule moves a message, and later ones still mar
   await callAsOtherProgram("SieveScript/set", { create: { s: { name: "s", blobId } }, onSuccessActivateScript: "#s" });
   await send(subject);
   await expectMail(anna, "Costs", [`Trash: ${subject} ★`]);
+});
+
+test("filters: a blocked sender's mail goes to Junk, beside another program's script", { skip }, async () => {
+  const { blobId } = await cluster.upload(anna, 'require "imap4flags";\r\naddflag "\\\\Flagged";\r\n');
+  await callAsOtherProgram("SieveScript/set", {
+    create: { s: { name: "mine", blobId } },
+    onSuccessActivateScript: "#s",
+  });
+  await openFolder("Inbox");
+  await page.getByText("Lunch").click();
+  await button("Actions for this message").click();
+  await button("Block sender").click();
+  await page.getByRole("dialog").getByRole("button", { name: "Block sender" }).click();
+  await page.getByText(`New mail from ${ben.user} goes to Junk`).waitFor();
+  await send("Offer 1");
+  await expectMail(anna, "Offer", ["Junk: Offer 1 ★"]);
+  await openFolder("Junk");
+  await page.getByText("Offer 1").click();
+  await page.getByText("You have blocked this sender").waitFor();
+
+  await button("Rules & out of office").click();
+  await expectAccessible(page, ".settings-group:has(.blocked-senders)");
+  await button(`Unblock: ${ben.user}`).click();
+  await page.getByText("is no longer blocked").waitFor();
+  await send("Offer 2");
+  await expectMail(anna, "Offer", ["Inbox: Offer 2 ★", "Junk: Offer 1 ★"]);
+  await button("Undo").click();
+  await button(`Unblock: ${ben.user}`).waitFor();
 });

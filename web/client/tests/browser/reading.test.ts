@@ -163,6 +163,19 @@ test("images load for an allowed sender only if the message is authenticated", {
   assert.deepEqual(proxied, ["https://a.example/first", "https://a.example/second"]);
 });
 
+test("a stranger with a colleague's name gets a warning, and the details explain the verdict", { skip }, async () => {
+  const trace = [
+    "Received: from a.example ([192.0.2.1])\n\tby mx.example.org with ESMTP id 1",
+    "Authentication-Results: mx.example.org; dmarc=pass header.from=a.example",
+    "X-Spam-Status: No, score=1.5 required=5.0 tests=FROM_NAME_COLLEAGUE=1.5\n",
+  ];
+  await open("Favour", "\nAre you at your desk?", trace.join("\n"));
+  await page.getByText("colleague’s name, but writes from the outside address ben@a.example").waitFor();
+  assert.equal(await page.locator(".spam-reason").count(), 0);
+  await page.locator(".message-to").click();
+  await page.getByText("passed the spam filter because few or no signs").waitFor();
+});
+
 test("a style sheet with escapes applies, and black text follows the dark theme", { skip }, async () => {
   await page.emulateMedia({ colorScheme: "dark" });
   const frame = page.frameLocator(".message iframe");
