@@ -396,7 +396,7 @@ async fn junk_is_taught_and_forgotten() {
         }
     }
     let score = server.ask(json!({"command": "bayes-score", "tokens": tokens}));
-    let refused = "cannot classify the message: trained on 0 spam and 0 ham messages; 200 of each are required";
+    let refused = "cannot classify the message: trained on 0 spam and 0 ham messages; 25 of each are required";
     assert_eq!(score.await["refused"], refused);
     let mailbox = json!({"command": "bayes-learn-mailbox", "user": "a@example.test", "mailbox": "Junk", "label": "junk"});
     assert_eq!(server.ask(mailbox).await["read"], 0);
@@ -584,7 +584,8 @@ async fn aliases_and_catch_alls() {
         .await;
     assert_eq!(
         list,
-        json!({"aliases": [{"alias": "all@example.test", "targets": ["one@example.test", "x@else.test"]}]})
+        json!({"aliases": [{"alias": "all@example.test", "targets": ["one@example.test", "x@else.test"]},
+            {"alias": "postmaster@example.test", "targets": ["one@example.test"], "is_default": true}]})
     );
     assert_eq!(
         server

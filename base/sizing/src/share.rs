@@ -106,8 +106,8 @@ shares! {
     SieveScripts: 1..=256, 26;
     /// Sieve's tracking IDs.
     SieveTracking: 1..=25, 3;
-    /// Bayes models of users. The minimum fits the largest one.
-    BayesModels: 1..=32, 7;
+    /// Spam models of users, of up to 3 MiB each.
+    BayesModels: 1..=64, 7;
     /// Reputation of domains and networks, and users' known senders.
     Reputation: 1..=25, 3;
     /// DNS answers.

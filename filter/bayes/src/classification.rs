@@ -1,53 +1,37 @@
-//! Computes a message's spam score from token counts.
+//! Combines the site model and a user's model into a message's spam score.
 //!
-//! Robinson's f(w) estimates, for each token, the probability that a message containing it is spam.
-//! It combines the counts with a prior, which dominates when counts are low. The prior is *one
-//! half* for the site model, and the site's estimate for a user model, so a user's own mail gains
-//! weight as it accumulates.
-//!
-//! Fisher's method combines the most significant tokens. It tests how unlikely so many spam tokens
-//! are by chance, and likewise for ham, and the score lies between the two results. It is near one
-//! half, *unsure*, if there is strong evidence for both or neither.
-//!
-//! G. Robinson, "A Statistical Approach to the Spam Problem", Linux Journal 107 (2003).
+//! The site model decides, and a personal model shifts the result only where it is confident. A
+//! small personal model is confident only about mail like its samples, so it cannot mask the site's.
 
-use std::fmt;
+use std::{cmp::Ordering, fmt};
 
 use mailrook_filter_tokens::{MessageTokens, TokenHash};
+use mailrook_types::AccountId;
 use thiserror::Error;
 
-use crate::counts::{ModelCounts, TokenCount};
+use crate::{
+    counts::ModelCounts,
+    fisher,
+    regression::{Regression, probability},
+};
 
-/// Weight of the prior, in messages (as in SpamBayes).
-const PRIOR_WEIGHT: f64 = 0.45;
-
-/// Weight of the site's estimate relative to the user's own counts, in messages.
-const SITE_PRIOR_WEIGHT: f64 = 2.0;
-
-/// Tokens closer to one half than this are ignored (as in SpamBayes).
-const DEVIATION_MIN: f64 = 0.1;
-
-/// Maximum number of significant tokens used (as in SpamBayes). With more, a long message could
-/// dilute its spam tokens.
-const SIGNIFICANT_TOKENS_MAX: usize = 150;
-
-/// Minimum score for spam. On the corpus of `examples/junk_corpus.rs` it catches 90% of spam, with
-/// one false positive in 4,000 ham messages. A threshold of 0.95 would catch 3% more, with five
-/// false positives.
-const JUNK_SCORE_MIN: f64 = 0.99;
+/// Minimum score for spam.
+pub const JUNK_SCORE_MIN: f64 = 0.8;
 
 /// Maximum score for ham (as in SpamBayes).
-const GOOD_SCORE_MAX: f64 = 0.2;
+pub const GOOD_SCORE_MAX: f64 = 0.2;
 
-/// Minimum messages per label before the site model is used (as in SpamAssassin). With fewer, a new
-/// site's first user would define spam for everyone.
-pub const MESSAGES_MIN: i32 = 200;
+/// Minimum messages per label before a model is used on its own.
+pub const MESSAGES_MIN: i32 = 25;
 
-/// Minimum messages per label for a user model to be used on its own.
-const USER_ONLY_MESSAGES_MIN: i32 = 50;
+/// Log odds up to which a personal model leaves the site's result alone: a probability of 0.88.
+const PERSONAL_DOUBT: f32 = 2.0;
 
-/// Minimum messages per label for a user model to be combined with the site model.
-const USER_MESSAGES_MIN: i32 = 10;
+/// Weight of a personal model's log odds beyond [`PERSONAL_DOUBT`].
+const PERSONAL_WEIGHT: f32 = 2.0;
+
+/// Maximum number of significant tokens reported.
+const CLUES_MAX: usize = 30;
 
 /// Verdict on a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,7 +72,7 @@ pub struct TokenProbability {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ClassificationError {
     /// The model has been trained on too few messages.
-    #[error("trained on {junk} spam and {good} ham messages; {MESSAGES_MIN} of each are required")]
+    #[error("trained on {junk} spam and {good} ham messages; {MESSAGES_MIN} of each are required{}", unmet_condition(*.junk, *.good))]
     TooFewMessages {
         /// Number of spam messages.
         junk: i32,
@@ -98,6 +82,16 @@ pub enum ClassificationError {
     /// The store is unreachable and the model is not cached.
     #[error("cannot read the Bayes model")]
     Unreachable,
+}
+
+/// Explains why a site model with enough messages is not in use.
+fn unmet_condition(junk: i32, good: i32) -> &'static str {
+    match junk.min(good) >= MESSAGES_MIN {
+        true => {
+            ", from `bayes train` or several users, not counting training by Mailrook 0.3.0 or earlier"
+        }
+        false => "",
+    }
 }
 
 impl JunkClassification {
@@ -121,7 +115,7 @@ impl fmt::Display for JunkVerdict {
     }
 }
 
-/// Format for a header field: `junk, score=0.998, clues=87, learnt=1893/4150, own=20/31`.
+/// Format for a header field: `junk, score=0.998, clues=30, learnt=1893/4150, own=20/31`.
 impl fmt::Display for JunkClassification {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (junk, good) = self.site_messages;
@@ -140,104 +134,113 @@ impl fmt::Display for JunkClassification {
     }
 }
 
+impl TokenProbability {
+    /// Orders the most significant token first.
+    pub(crate) fn by_significance(&self, other: &TokenProbability) -> Ordering {
+        let deviation = |clue: &TokenProbability| (clue.probability - 0.5).abs();
+        deviation(other)
+            .total_cmp(&deviation(self))
+            .then_with(|| self.token.cmp(&other.token))
+    }
+}
+
+/// Parts of a model that classification reads.
+#[derive(Clone, Copy)]
+pub(crate) struct ModelView<'a> {
+    pub(crate) counts: &'a ModelCounts,
+    pub(crate) regression: &'a Regression,
+    /// True if much of the training exists only as counts.
+    pub(crate) needs_counts: bool,
+}
+
+/// Result of one method of classification.
+pub(crate) struct Estimate {
+    pub(crate) score: f64,
+    pub(crate) clues: Vec<TokenProbability>,
+    /// True if the personal model was used.
+    pub(crate) is_personal: bool,
+}
+
 /// Classifies a message by its tokens.
 pub(crate) fn classify(
-    site: &ModelCounts,
-    own: Option<&ModelCounts>,
+    site: ModelView<'_>,
+    own: Option<ModelView<'_>>,
+    recipient: Option<AccountId>,
     tokens: &MessageTokens,
 ) -> Result<JunkClassification, ClassificationError> {
-    let has = |counts: &ModelCounts, least| {
-        let (junk, good) = counts.messages();
-        junk >= least && good >= least
+    let by_samples = regression_estimate(
+        site.regression,
+        own.map(|own| own.regression),
+        recipient,
+        tokens,
+    );
+    let own_counts = own.map(|own| own.counts);
+    let outweighs_site = |own: ModelView<'_>| {
+        let (junk, good) = own.counts.messages();
+        own.needs_counts && junk.min(good) > site.regression.support as i32
     };
-    let site_knows = has(site, MESSAGES_MIN);
-    let own_min = if site_knows {
-        USER_MESSAGES_MIN
-    } else {
-        USER_ONLY_MESSAGES_MIN
+    let by_counts = match site.needs_counts || own.is_some_and(outweighs_site) {
+        true => fisher::estimate(site.counts, own_counts, tokens),
+        false => None,
     };
-    let own = own.filter(|own| has(own, own_min));
-    let (junk, good) = site.messages();
-    if !site_knows && own.is_none() {
-        return Err(ClassificationError::TooFewMessages { junk, good });
-    }
-    let clue = |token| {
-        let (assumed, strength) = match site_knows {
-            true => {
-                let by_site =
-                    junk_probability(site.token_count(token), site.messages(), 0.5, PRIOR_WEIGHT);
-                (by_site, SITE_PRIOR_WEIGHT)
-            }
-            false => (0.5, PRIOR_WEIGHT),
-        };
-        let probability = match own {
-            Some(own) => {
-                junk_probability(own.token_count(token), own.messages(), assumed, strength)
-            }
-            None => assumed,
-        };
-        TokenProbability { token, probability }
+    let (junk, good) = site.counts.messages();
+    let mut estimate = match (by_samples, by_counts) {
+        (Some(one), Some(other)) => reconcile(one, other),
+        (Some(only), None) | (None, Some(only)) => only,
+        (None, None) => return Err(ClassificationError::TooFewMessages { junk, good }),
     };
-    let deviation = |clue: &TokenProbability| (clue.probability - 0.5).abs();
-    let mut clues: Vec<TokenProbability> = tokens.iter().map(clue).collect();
-    clues.retain(|clue| deviation(clue) >= DEVIATION_MIN);
-    clues.sort_unstable_by(|a, b| {
-        deviation(b)
-            .total_cmp(&deviation(a))
-            .then(a.token.cmp(&b.token))
-    });
-    clues.truncate(SIGNIFICANT_TOKENS_MAX);
+    estimate
+        .clues
+        .sort_unstable_by(TokenProbability::by_significance);
     Ok(JunkClassification {
-        score: combined_score(&clues),
-        significant_tokens: clues,
+        score: estimate.score,
+        significant_tokens: estimate.clues,
         site_messages: (junk, good),
-        user_messages: own.map(ModelCounts::messages),
+        user_messages: own_counts
+            .filter(|_| estimate.is_personal)
+            .map(ModelCounts::messages),
         is_stale: false,
     })
 }
 
-/// Returns the probability that a message with this token is spam. `assumed` is the prior, with a
-/// weight of `strength` messages.
-fn junk_probability(count: TokenCount, messages: (i32, i32), assumed: f64, strength: f64) -> f64 {
-    let share = |count: i16, messages: i32| {
-        // A count is negative only when a removal arrived before its addition.
-        let count = f64::from(count.max(0));
-        (count, (count / f64::from(messages.max(1))).min(1.0))
-    };
-    let (junk, junk_share) = share(count.junk, messages.0);
-    let (good, good_share) = share(count.good, messages.1);
-    let seen = junk + good;
-    if seen == 0.0 {
-        return assumed;
+/// Keeps the verdict of the counts, which cover all training. The regression decides if they are
+/// unsure.
+fn reconcile(by_samples: Estimate, by_counts: Estimate) -> Estimate {
+    match by_counts.score <= GOOD_SCORE_MAX || by_counts.score >= JUNK_SCORE_MIN {
+        true => by_counts,
+        false => by_samples,
     }
-    let by_counts = junk_share / (junk_share + good_share);
-    (strength * assumed + seen * by_counts) / (strength + seen)
 }
 
-/// Combines the token probabilities with Fisher's method for both hypotheses, and returns the
-/// midpoint.
-fn combined_score(clues: &[TokenProbability]) -> f64 {
-    let sum = |of: fn(f64) -> f64| {
-        clues
-            .iter()
-            .map(|clue| of(clue.probability).ln())
-            .sum::<f64>()
+fn regression_estimate(
+    site: &Regression,
+    own: Option<&Regression>,
+    recipient: Option<AccountId>,
+    tokens: &MessageTokens,
+) -> Option<Estimate> {
+    let is_active = |model: &Regression| model.support >= MESSAGES_MIN as usize;
+    let own = own.filter(|own| own.support > 0);
+    let (main, correction) = match is_active(site) {
+        true => (site, own),
+        false => (own.filter(|own| is_active(own))?, None),
     };
-    let good = chi_square_tail(-2.0 * sum(|probability| probability), clues.len());
-    let junk = chi_square_tail(-2.0 * sum(|probability| 1.0 - probability), clues.len());
-    // A low `good` means that so many spam tokens are unlikely by chance; a low `junk` means the
-    // same for ham tokens.
-    (1.0 + good - junk) / 2.0
-}
-
-/// Probability that a chi-square variable with `2 * half_freedom` degrees of freedom is at least `value`.
-fn chi_square_tail(value: f64, half_freedom: usize) -> f64 {
-    let half = value / 2.0;
-    let mut term = (-half).exp();
-    let mut sum = term;
-    for at in 1..half_freedom {
-        term *= half / at as f64;
-        sum += term;
+    let mut prediction = main.predict(tokens, recipient);
+    if let Some(own) = correction {
+        let own = own.predict(tokens, None).log_odds;
+        prediction.log_odds += PERSONAL_WEIGHT * (own - own.clamp(-PERSONAL_DOUBT, PERSONAL_DOUBT));
     }
-    sum.min(1.0)
+    let mut known = prediction.tokens;
+    if known.len() > CLUES_MAX {
+        known.select_nth_unstable_by(CLUES_MAX, |a, b| b.1.abs().total_cmp(&a.1.abs()));
+        known.truncate(CLUES_MAX);
+    }
+    let clue = |(token, weight)| TokenProbability {
+        token,
+        probability: probability(weight),
+    };
+    Some(Estimate {
+        score: probability(prediction.log_odds),
+        clues: known.into_iter().map(clue).collect(),
+        is_personal: own.is_some(),
+    })
 }

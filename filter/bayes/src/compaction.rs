@@ -1,4 +1,4 @@
-//! Compaction: writes a model's token counts as a new snapshot that replaces the journal so far.
+//! Compaction: writes a model's counts and samples as a snapshot that replaces the journal so far.
 //!
 //! A snapshot has a random ID and takes effect when the root points to it. Concurrent compactions
 //! are safe: one root wins, and the other snapshot is deleted.
@@ -13,7 +13,11 @@ use rand::random;
 use crate::{
     counts::{ModelCounts, TokenCount},
     model_copy::{JournalPosition, ModelCopy},
-    rows::{ModelRoot, PAGE_TOKENS, ROOTS, SNAPSHOT_AGE_MAX},
+    rows::{
+        ModelRoot, PAGE_TOKENS, RETENTION, ROOTS, SAMPLE_PAGES, SNAPSHOT_AGE_MAX, SnapshotSamples,
+        expiry,
+    },
+    samples::{Sample, SampleSet},
 };
 
 /// Minimum journal size worth compacting, in changed token counts. 20,000 of them (100 KB) are
@@ -80,8 +84,11 @@ impl ModelCopy {
             tokio::task::spawn_blocking(move || prepare_snapshot(counts, tokens_max, round)).await;
         let prepared = prepared.map_err(|error| StoreError::Internal(error.to_string()))?;
         let pages: Vec<_> = prepared.tokens.chunks(PAGE_TOKENS).collect();
+        let snapshot = random();
+        let samples = self.write_samples(snapshot).await?;
         let root = ModelRoot {
-            snapshot: random(),
+            snapshot,
+            samples,
             pages: pages.len() as u32,
             tokens: prepared.tokens.len() as u32,
             messages: prepared.messages,
@@ -106,6 +113,21 @@ impl ModelCopy {
             *self.counts.write() = halved;
         }
         self.delete_obsolete(&old, &root).await
+    }
+
+    /// Writes the samples of a snapshot, one page per table update.
+    async fn write_samples(&self, snapshot: u64) -> Result<SnapshotSamples, StoreError> {
+        let set = self.samples.read().clone();
+        let pages = sample_pages(&set);
+        for (number, page) in pages.iter().enumerate() {
+            let key = self.scope.sample_page_key(snapshot, number as u32);
+            self.update(|| vec![SAMPLE_PAGES.put(&key, page, expiry(RETENTION))])
+                .await?;
+        }
+        Ok(SnapshotSamples {
+            pages: pages.len() as u32,
+            evicted: (set.spam.evicted, set.ham.evicted),
+        })
     }
 
     /// Replaces the model's root row and returns the old root. Returns `None` if the row changed
@@ -141,6 +163,12 @@ impl ModelCopy {
             let delete = |page: &u32| self.scope.delete_page(root.snapshot, *page);
             self.update(|| some.iter().map(delete).collect()).await?;
         }
+        if root.samples.pages > 0 {
+            let delete =
+                |page: u32| SAMPLE_PAGES.delete(&self.scope.sample_page_key(root.snapshot, page));
+            self.update(|| (0..root.samples.pages).map(delete).collect())
+                .await?;
+        }
         Ok(())
     }
 
@@ -159,12 +187,29 @@ impl ModelCopy {
             };
             if let Some(old) = self.replace_root(&mut position, root).await? {
                 *self.counts.write() = ModelCounts::default();
+                self.edit_samples(|set| *set = SampleSet::default());
                 return self.delete_obsolete(&old, &root).await;
             }
         }
         let text = "the Bayes model is being modified concurrently";
         Err(StoreError::Unavailable(text.to_owned()))
     }
+}
+
+fn sample_pages(set: &SampleSet) -> Vec<Vec<Sample>> {
+    let mut pages: Vec<Vec<Sample>> = Vec::new();
+    let mut tokens = 0;
+    for sample in set.iter() {
+        tokens += sample.tokens.len();
+        match pages.last_mut() {
+            Some(page) if tokens <= PAGES_PER_UPDATE * PAGE_TOKENS => page.push(sample.clone()),
+            _ => {
+                pages.push(vec![sample.clone()]);
+                tokens = sample.tokens.len();
+            }
+        }
+    }
+    pages
 }
 
 /// Sorts the counts, after halving them if they exceed the limits.

@@ -7,10 +7,11 @@ use mailrook_filter_tokens::MessageTokens;
 use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::{AccountId, BlobHash, TrainingLabel};
+use tokio::time::Instant;
 
 use crate::{
-    classification::{ClassificationError, JunkClassification, classify},
-    model_copy::{ModelCopy, REFRESH_INTERVAL},
+    classification::{ClassificationError, JunkClassification, ModelView, classify},
+    model_copy::{ModelCopy, PROMPT_REFRESH_INTERVAL, REFRESH_INTERVAL, REFRESH_TIMEOUT},
     scope::ModelScope,
     training::TrainingSample,
 };
@@ -21,6 +22,7 @@ const USER_BYTES_MIN: usize = 512;
 /// Bayes classifier. All sessions of a process share one cached copy of each model.
 pub struct JunkClassifier {
     pub(crate) shared: Arc<dyn SharedTables>,
+    pub(crate) sinks: crate::dispatch::Sinks,
     site: Arc<ModelCopy>,
     users: Cache<AccountId, Arc<ModelCopy>>,
 }
@@ -42,15 +44,17 @@ impl JunkClassifier {
     /// Creates a classifier backed by the cluster-wide tables. Models are loaded on demand.
     pub fn new(shared: Arc<dyn SharedTables>) -> Arc<JunkClassifier> {
         let weight = |_: &AccountId, copy: &Arc<ModelCopy>| {
-            let bytes = copy.counts.read().memory().max(USER_BYTES_MIN);
+            let bytes = copy.memory().max(USER_BYTES_MIN);
             u32::try_from(bytes).unwrap_or(u32::MAX)
         };
         Arc::new(JunkClassifier {
             site: ModelCopy::new(ModelScope::Site, Arc::clone(&shared)),
             shared,
+            sinks: Default::default(),
             users: Cache::builder()
                 .weigher(weight)
                 .max_capacity(MemoryShare::BayesModels.bytes())
+                .max_entry_weight(MemoryShare::BayesModels.entry_bytes_max())
                 .build(),
         })
     }
@@ -64,20 +68,35 @@ impl JunkClassifier {
         account: Option<AccountId>,
         tokens: &MessageTokens,
     ) -> Result<JunkClassification, ClassificationError> {
-        let own = account.map(|account| self.user_copy(account));
-        let (site_age, own_age) = tokio::join!(self.site.refresh_if_due(), async {
-            match &own {
-                Some(own) => own.refresh_if_due().await,
-                None => None,
-            }
-        });
-        if let (Some(account), Some(own)) = (account, &own) {
-            self.update_cache_weight(account, own);
-        }
+        let deadline = Instant::now() + REFRESH_TIMEOUT;
+        let site_age = self
+            .site
+            .refresh_if_due(PROMPT_REFRESH_INTERVAL, deadline)
+            .await;
         let site_age = site_age.ok_or(ClassificationError::Unreachable)?;
-        let own = own.filter(|_| own_age.is_some());
-        let own = own.as_ref().map(|own| own.counts.read());
-        let mut classification = classify(&self.site.counts.read(), own.as_deref(), tokens)?;
+        let (mut own, mut own_age) = (None, None);
+        if let Some(account) = account {
+            // A personal model seldom changes without the site's.
+            let interval = match self.site.fitting.has_changed_within(REFRESH_INTERVAL) {
+                true => PROMPT_REFRESH_INTERVAL,
+                false => REFRESH_INTERVAL,
+            };
+            let copy = self.user_copy(account);
+            own_age = copy.refresh_if_due(interval, deadline).await;
+            copy.fit_if_due(deadline).await;
+            self.update_cache_weight(account, &copy);
+            own = own_age.is_some().then_some(copy);
+        }
+        self.site.fit_if_due(deadline).await;
+        let result = with_view(&self.site, |site| match own.as_deref() {
+            Some(own) => with_view(own, |own| classify(site, Some(own), account, tokens)),
+            None => classify(site, None, account, tokens),
+        });
+        let is_loading = || Instant::now() >= deadline && self.site.fitting.is_outdated();
+        let mut classification = result.map_err(|error| match is_loading() {
+            true => ClassificationError::Unreachable,
+            false => error,
+        })?;
         classification.is_stale = site_age.max(own_age.unwrap_or_default()) > 2 * REFRESH_INTERVAL;
         Ok(classification)
     }
@@ -107,20 +126,20 @@ impl JunkClassifier {
     ///
     /// # Errors
     /// Fails like [`JunkClassifier::learn`].
-    pub(crate) async fn learn_from_user(
+    pub async fn learn_from_user(
         &self,
         account: AccountId,
         samples: &[TrainingSample],
     ) -> Result<usize, StoreError> {
-        let by_site = self.site.learn_from_user(account, samples).await?;
         let own = self.user_copy(account);
+        let by_site = self.site.learn_from_user(account, &own, samples).await?;
         let learnt = own.learn(samples).await?;
         self.update_cache_weight(account, &own);
         Ok(learnt.max(by_site))
     }
 
     /// Label of a message in a user's model, if it was trained.
-    pub(crate) async fn learnt_label(
+    pub async fn learnt_label(
         &self,
         account: AccountId,
         message: BlobHash,
@@ -135,6 +154,7 @@ impl JunkClassifier {
     pub async fn stats(&self, account: Option<AccountId>) -> Result<ModelStats, StoreError> {
         let copy = self.model_copy(account);
         copy.catch_up(&mut *copy.position.lock().await).await?;
+        let memory = copy.memory();
         let counts = copy.counts.read();
         let (junk, good) = counts.messages();
         let count = |messages: i32| u32::try_from(messages).unwrap_or(0);
@@ -142,7 +162,7 @@ impl JunkClassifier {
             junk: count(junk),
             good: count(good),
             tokens: counts.len(),
-            memory: counts.memory(),
+            memory,
         })
     }
 
@@ -157,9 +177,13 @@ impl JunkClassifier {
 
     /// True if the site or user model needs more ham, so that labels inferred from user actions are
     /// useful.
-    pub(crate) async fn wants_guesses(&self, account: AccountId) -> bool {
+    pub async fn wants_guesses(&self, account: AccountId) -> bool {
         let own = self.user_copy(account);
-        tokio::join!(self.site.refresh_if_due(), own.refresh_if_due());
+        let deadline = Instant::now() + REFRESH_TIMEOUT;
+        tokio::join!(
+            self.site.refresh_if_due(PROMPT_REFRESH_INTERVAL, deadline),
+            own.refresh_if_due(REFRESH_INTERVAL, deadline)
+        );
         let wants = |copy: &ModelCopy| copy.counts.read().wants_guesses();
         wants(&self.site) || wants(&own)
     }
@@ -180,4 +204,14 @@ impl JunkClassifier {
     fn update_cache_weight(&self, account: AccountId, copy: &Arc<ModelCopy>) {
         self.users.insert(account, Arc::clone(copy));
     }
+}
+
+fn with_view<R>(copy: &ModelCopy, read: impl FnOnce(ModelView<'_>) -> R) -> R {
+    let (needs_counts, regression) = (copy.needs_counts(), copy.fitting.regression());
+    let counts = copy.counts.read();
+    read(ModelView {
+        counts: &counts,
+        regression: &regression,
+        needs_counts,
+    })
 }

@@ -9,16 +9,21 @@ use mailrook_store_api::{
 };
 use parking_lot::{Mutex, RwLock};
 use rand::random;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout_at};
 
 use crate::{
     counts::{CountsDelta, ModelCounts},
-    rows::{JOURNAL, JournalEntry, ModelRoot, PAGES, ROOTS, decode, load_page},
+    fitting::Fitting,
+    rows::{JOURNAL, JournalEntry, ModelRoot, PAGES, ROOTS, SAMPLE_PAGES, decode_entry, load_page},
+    samples::{Sample, SampleSet},
     scope::ModelScope,
 };
 
-/// Age at which a cached model is refreshed before its next use. Training on one front end reaches
-/// the others within this time, and an idle site causes no reads.
+/// Age at which the site model is refreshed before its next use, and personal models while the site
+/// is being trained. Training reaches other front ends within this time. An idle site causes no reads.
+pub(crate) const PROMPT_REFRESH_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Age at which every cached model is refreshed before its next use.
 pub const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Maximum time that a message waits for a refresh. Loading a large model continues in the
@@ -46,6 +51,9 @@ pub(crate) struct ModelCopy {
     pub(crate) scope: ModelScope,
     pub(crate) shared: Arc<dyn SharedTables>,
     pub(crate) counts: RwLock<ModelCounts>,
+    /// Changed only by [`ModelCopy::edit_samples`].
+    pub(crate) samples: RwLock<SampleSet>,
+    pub(crate) fitting: Fitting,
     /// Locked while reading the journal or writing to it.
     pub(crate) position: tokio::sync::Mutex<JournalPosition>,
     refresh_times: Mutex<RefreshTimes>,
@@ -78,12 +86,14 @@ struct RefreshTimes {
     /// Start of the last successful refresh.
     succeeded: Option<Instant>,
     failed: Option<Instant>,
+    /// Start of the refresh in progress.
+    started: Option<Instant>,
 }
 
 impl RefreshTimes {
-    fn is_refresh_due(&self) -> bool {
+    fn is_refresh_due(&self, interval: Duration) -> bool {
         let within = |at: Option<Instant>, span| at.is_some_and(|at| at.elapsed() < span);
-        !within(self.succeeded, REFRESH_INTERVAL) && !within(self.failed, RETRY_DELAY)
+        !within(self.succeeded, interval) && !within(self.failed, RETRY_DELAY)
     }
 }
 
@@ -93,21 +103,51 @@ impl ModelCopy {
             scope,
             shared,
             counts: RwLock::default(),
+            samples: RwLock::default(),
+            fitting: Fitting::default(),
             position: tokio::sync::Mutex::default(),
             refresh_times: Mutex::default(),
         })
     }
 
-    /// Refreshes the cached model if that is due, and returns its age. `None` if it has never been
-    /// loaded.
-    pub(crate) async fn refresh_if_due(self: &Arc<ModelCopy>) -> Option<Duration> {
+    /// Memory used, in bytes.
+    pub(crate) fn memory(&self) -> usize {
+        let counts = self.counts.read().memory();
+        let samples = self.samples.read().memory();
+        counts + samples + self.fitting.regression().memory()
+    }
+
+    /// True if much of the training exists only as counts.
+    pub(crate) fn needs_counts(&self) -> bool {
+        let messages = self.counts.read().messages();
+        self.samples.read().lacks_much_of(messages)
+    }
+
+    /// Refreshes the cached model if it is older than `interval`, and returns its age. `None` if it
+    /// has never been loaded. The refresh continues after `deadline`.
+    pub(crate) async fn refresh_if_due(
+        self: &Arc<ModelCopy>,
+        interval: Duration,
+        deadline: Instant,
+    ) -> Option<Duration> {
         let looked = *self.refresh_times.lock();
         let somebody_does = looked.succeeded.is_some() && self.position.try_lock().is_err();
-        if looked.is_refresh_due() && !somebody_does {
+        // After a quiet time the copy may be far behind, so all messages wait for its refresh.
+        let joins = || {
+            looked.is_refresh_due(2 * interval)
+                && looked
+                    .started
+                    .is_some_and(|at| at.elapsed() < REFRESH_TIMEOUT)
+        };
+        if looked.is_refresh_due(interval) && (!somebody_does || joins()) {
+            self.refresh_times
+                .lock()
+                .started
+                .get_or_insert_with(Instant::now);
             let copy = Arc::clone(self);
             // Spawn a task, so that the refresh continues after the caller stops waiting.
-            let refreshed = tokio::spawn(async move { copy.refresh().await });
-            if timeout(REFRESH_TIMEOUT, refreshed).await.is_err() {
+            let refreshed = tokio::spawn(async move { copy.refresh(interval).await });
+            if timeout_at(deadline, refreshed).await.is_err() {
                 tracing::debug!(scope = ?self.scope, "loading the Bayes model is slow; classifying without the latest changes");
             }
         }
@@ -115,9 +155,9 @@ impl ModelCopy {
         current.map(|current| current.elapsed())
     }
 
-    async fn refresh(self: Arc<ModelCopy>) {
+    async fn refresh(self: Arc<ModelCopy>, interval: Duration) {
         let mut position = self.position.lock().await;
-        if !self.refresh_times.lock().is_refresh_due() {
+        if !self.refresh_times.lock().is_refresh_due(interval) {
             return;
         }
         if let Err(error) = self.write_pending(&mut position).await {
@@ -144,9 +184,12 @@ impl ModelCopy {
             ahead = READ_AHEAD;
             let has_expired = root_row.is_none() && position.root_row.is_some();
             let is_other = root.rewrite_count != position.root.rewrite_count || has_expired;
-            if is_other || root.compacted_until > position.next {
+            // An older release has compacted the journal. All nodes must lose the same samples.
+            let lost_samples = root.snapshot != position.root.snapshot && root.samples.pages == 0;
+            if is_other || lost_samples || root.compacted_until > position.next {
                 match self.read_snapshot(&root).await? {
-                    Some(counts) => {
+                    Some((counts, samples)) => {
+                        self.edit_samples(|set| *set = samples);
                         *self.counts.write() = counts;
                         (position.next, position.changed_counts) = (root.compacted_until, 0);
                         (position.root, position.root_row) = (root, root_row);
@@ -169,7 +212,7 @@ impl ModelCopy {
                 let Some(row) = row else {
                     *self.refresh_times.lock() = RefreshTimes {
                         succeeded: Some(begun),
-                        failed: None,
+                        ..RefreshTimes::default()
                     };
                     return Ok(());
                 };
@@ -177,7 +220,7 @@ impl ModelCopy {
                     // The entry was compacted after the root was read.
                     break;
                 }
-                self.apply_entry(position, &decode(&row)?);
+                self.apply_entry(position, &decode_entry(&row)?);
                 fruitless = 0;
             }
         }
@@ -186,7 +229,10 @@ impl ModelCopy {
     }
 
     /// Reads a snapshot. `None` if it is being deleted because there is a newer one.
-    async fn read_snapshot(&self, root: &ModelRoot) -> Result<Option<ModelCounts>, StoreError> {
+    async fn read_snapshot(
+        &self,
+        root: &ModelRoot,
+    ) -> Result<Option<(ModelCounts, SampleSet)>, StoreError> {
         let pages = (0..root.pages).map(|page| async move {
             let key = self.scope.page_key(root.snapshot, page);
             PAGES.get(&*self.shared, &key).await
@@ -199,7 +245,20 @@ impl ModelCopy {
             };
             load_page(page, &mut counts)?;
         }
-        Ok(Some(counts))
+        let mut samples = SampleSet::default();
+        (samples.spam.evicted, samples.ham.evicted) = root.samples.evicted;
+        let pages = (0..root.samples.pages).map(|page| async move {
+            let key = self.scope.sample_page_key(root.snapshot, page);
+            SAMPLE_PAGES.get(&*self.shared, &key).await
+        });
+        let mut pages = stream::iter(pages).buffered(READ_AHEAD);
+        while let Some(page) = pages.try_next().await? {
+            let Some(page) = page else {
+                return Ok(None);
+            };
+            page.into_iter().for_each(|sample| samples.push(sample));
+        }
+        Ok(Some((counts, samples)))
     }
 
     /// Reads `count` consecutive journal entries; missing ones are `None`.
@@ -218,6 +277,11 @@ impl ModelCopy {
 
     /// Applies the next journal entry.
     fn apply_entry(&self, position: &mut JournalPosition, entry: &JournalEntry) {
+        self.edit_samples(|set| {
+            for sample in &entry.samples {
+                set.apply(sample, self.scope.sample_tokens_max());
+            }
+        });
         self.counts.write().add(&entry.change);
         position.next += 1;
         position.changed_counts += entry.change.len();
@@ -231,6 +295,7 @@ impl ModelCopy {
     pub(crate) async fn append(
         self: &Arc<ModelCopy>,
         change: CountsDelta,
+        samples: Vec<Sample>,
     ) -> Result<(), StoreError> {
         let mut position = self.position.lock().await;
         if position.unwritten.len() >= UNWRITTEN_MAX {
@@ -239,7 +304,11 @@ impl ModelCopy {
         }
         let id = random();
         position.unwritten.push(UnwrittenEntry {
-            entry: JournalEntry { id, change },
+            entry: JournalEntry {
+                id,
+                change,
+                samples,
+            },
             may_be_written: false,
         });
         self.write_pending(&mut position).await?;
@@ -265,7 +334,7 @@ impl ModelCopy {
                     continue;
                 }
                 Swap::Conflict(Some(row)) if !row.is_empty() => {
-                    self.apply_entry(position, &decode(&row)?);
+                    self.apply_entry(position, &decode_entry(&row)?);
                     false
                 }
                 Swap::Conflict(Some(_)) => true,

@@ -5,6 +5,7 @@
 //! | `r` | [`ModelRoot`]: the current snapshot, and the journal position that it covers |
 //! | `j` number | [`JournalEntry`]; empty once it is in a snapshot |
 //! | `p` snapshot, page | page of a snapshot: sorted tokens with their counts |
+//! | `x` snapshot, page | page of a snapshot's [`Sample`]s, oldest first |
 //! | `m` digest | [`TrainedMessage`] |
 //! | `f` | compaction lock |
 //! | `t` kind, reset count, period | a user's contributions to the site model ([`user_limit`](crate::user_limit)) |
@@ -15,9 +16,12 @@
 //! bytes: 1 KB for a typical message of 150 to 200 tokens, written twice (site and user), plus 60
 //! bytes per record.
 //!
+//! Samples double both sizes. In the root and in journal entries they are a *trailer*, which
+//! releases up to 0.3.0 ignore. A snapshot written by such a release has only the counts.
+//!
 //! *Cost.* Training a message takes two writes per model: the record and the journal entry. A new
 //! snapshot is written when the journal reaches the snapshot's size, or after
-//! [`ModelScope::journal_entries_max`] entries: at worst 5 MB per 1,000 trainings, or 5 KB each.
+//! [`ModelScope::journal_entries_max`] entries: at worst 10 MB per 1,000 trainings, or 10 KB each.
 //! Refreshing an up-to-date copy reads two rows.
 //!
 //! *Expiry.* Every row expires after [`RETENTION`], and rows in use are rewritten long before that.
@@ -36,6 +40,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     counts::{CountsDelta, ModelCounts, TokenCount},
+    samples::Sample,
     scope::ModelScope,
 };
 
@@ -61,11 +66,12 @@ const COMPACTION_TIME_MAX: Duration = Duration::from_secs(600);
 /// movable.
 pub(crate) const PAGE_TOKENS: usize = 8_000;
 
-pub(crate) const ROOTS: Table<ModelRoot> = Table::new(BAYES, Codec::new(encode, decode));
+pub(crate) const ROOTS: Table<ModelRoot> = Table::new(BAYES, Codec::new(encode_root, decode_root));
 /// Encoded [`JournalEntry`] values, and empty tombstones. An entry is decoded only when it is
 /// applied, so that a reset of the model gets past a damaged one.
 pub(crate) const JOURNAL: Table<Vec<u8>> = Table::new(BAYES, Codec::BYTES);
 pub(crate) const PAGES: Table<Page> = Table::new(BAYES, Codec::new(encode, decode));
+pub(crate) const SAMPLE_PAGES: Table<Vec<Sample>> = Table::new(BAYES, Codec::new(encode, decode));
 pub(crate) const RECORDS: Table<TrainedMessage> = Table::new(BAYES, Codec::new(encode, decode));
 pub(crate) const USER_COUNTERS: Table<i64> = Table::new(BAYES, Codec::COUNTER);
 const LOCKS: Table<Vec<u8>> = Table::new(BAYES, Codec::BYTES);
@@ -94,6 +100,17 @@ pub(crate) struct ModelRoot {
     pub(crate) reset_count: u32,
     /// Time of the snapshot.
     pub(crate) made: Timestamp,
+    /// Samples of the snapshot; stored as a trailer.
+    #[serde(skip)]
+    pub(crate) samples: SnapshotSamples,
+}
+
+/// Description of a snapshot's samples.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SnapshotSamples {
+    pub(crate) pages: u32,
+    /// Numbers of evicted spam and ham samples.
+    pub(crate) evicted: (u32, u32),
 }
 
 /// Journal entry.
@@ -103,6 +120,9 @@ pub(crate) struct JournalEntry {
     pub(crate) id: u64,
     /// Delta to apply to the token counts.
     pub(crate) change: CountsDelta,
+    /// Changes to the samples; stored as a trailer.
+    #[serde(skip)]
+    pub(crate) samples: Vec<Sample>,
 }
 
 /// Record of a trained message.
@@ -146,6 +166,13 @@ impl ModelScope {
         )
     }
 
+    pub(crate) fn sample_page_key(self, base: u64, page: u32) -> Vec<u8> {
+        self.key(
+            b'x',
+            &[&base.to_be_bytes()[..], &page.to_be_bytes()].concat(),
+        )
+    }
+
     /// Returns the key of a trained message's record. Half the digest suffices, because an attacker
     /// gains nothing from a collision between two of their own messages.
     pub(crate) fn record_key(self, message: BlobHash) -> Vec<u8> {
@@ -173,7 +200,7 @@ impl ModelScope {
     /// Writes a journal entry if its number is free.
     pub(crate) fn put_entry(self, number: u64, entry: &JournalEntry) -> Change<Swap> {
         let key = self.journal_key(number);
-        JOURNAL.compare_and_put(&key, None, &encode(entry), expiry(RETENTION))
+        JOURNAL.compare_and_put(&key, None, &encode_entry(entry), expiry(RETENTION))
     }
 
     /// Replaces a compacted journal entry with a tombstone.
@@ -236,8 +263,37 @@ fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 }
 
 /// Decodes a value of the table. Unlike [`Codec::POSTCARD`], ignores trailing bytes.
-pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     postcard::from_bytes(bytes).map_err(|_| DecodeError::Invalid("row of the Bayes model"))
+}
+
+fn encode_root(root: &ModelRoot) -> Vec<u8> {
+    encode(&(root, &root.samples))
+}
+
+fn decode_root(bytes: &[u8]) -> Result<ModelRoot, DecodeError> {
+    let (root, samples) = decode_with_trailer::<ModelRoot, _>(bytes)?;
+    Ok(ModelRoot { samples, ..root })
+}
+
+fn encode_entry(entry: &JournalEntry) -> Vec<u8> {
+    encode(&(entry, &entry.samples))
+}
+
+pub(crate) fn decode_entry(bytes: &[u8]) -> Result<JournalEntry, DecodeError> {
+    let (entry, samples) = decode_with_trailer::<JournalEntry, _>(bytes)?;
+    Ok(JournalEntry { samples, ..entry })
+}
+
+/// Decodes a value and its trailer, which may be absent.
+fn decode_with_trailer<T: DeserializeOwned, U: DeserializeOwned + Default>(
+    bytes: &[u8],
+) -> Result<(T, U), DecodeError> {
+    match postcard::take_from_bytes::<T>(bytes) {
+        Ok((value, [])) => Ok((value, U::default())),
+        Ok((value, trailer)) => Ok((value, decode(trailer)?)),
+        Err(_) => Err(DecodeError::Invalid("row of the Bayes model")),
+    }
 }
 
 fn to_page(tokens: &[(TokenHash, TokenCount)]) -> Page {
@@ -261,4 +317,52 @@ pub(crate) fn load_page(page: Page, counts: &mut ModelCounts) -> Result<(), Stor
         counts.insert(token, TokenCount { junk, good });
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use mailrook_types::AccountId;
+
+    use super::*;
+
+    #[test]
+    fn samples_are_a_trailer_that_older_releases_ignore() {
+        let old = JournalEntry {
+            id: 9,
+            change: CountsDelta::default(),
+            samples: Vec::new(),
+        };
+        let sample = Sample {
+            id: [3; 16],
+            label: Some(TrainingLabel::Junk),
+            is_guess: false,
+            contributor: Some(AccountId(7)),
+            tokens: [TokenHash::from_number(5).unwrap()].into(),
+        };
+        let new = JournalEntry {
+            samples: vec![sample],
+            ..old.clone()
+        };
+        let bytes = [
+            &[9_u8, 0, 0, 0, 1][..],
+            &[3; 16],
+            &[1, 0, 0, 1, 7, 1, 0, 0, 0, 0, 5],
+        ]
+        .concat();
+        assert_eq!(encode_entry(&new), bytes);
+        assert_eq!(decode_entry(&bytes).unwrap(), new);
+        assert_eq!(decode_entry(&bytes[..4]).unwrap(), old);
+        assert_eq!(decode::<JournalEntry>(&bytes).unwrap(), old);
+
+        let old = ModelRoot::default();
+        let samples = SnapshotSamples {
+            pages: 1,
+            evicted: (2, 3),
+        };
+        let bytes = [0_u8, 0, 0, 0, 0, 0, 0, 0, 0, 1, 2, 3];
+        assert_eq!(encode_root(&ModelRoot { samples, ..old }), bytes);
+        assert_eq!(decode_root(&bytes).unwrap().samples, samples);
+        assert_eq!(decode_root(&bytes[..9]).unwrap(), old);
+        assert_eq!(decode::<ModelRoot>(&bytes).unwrap(), old);
+    }
 }

@@ -22,6 +22,15 @@ impl ModelScope {
         }
     }
 
+    /// Maximum tokens in the samples of one label: about 1,500 messages for the site (2.5 MB), and
+    /// 200 for a user. It cannot depend on a node's memory, because all nodes must agree.
+    pub(crate) fn sample_tokens_max(self) -> usize {
+        match self {
+            ModelScope::Site => 500_000,
+            ModelScope::User(_) => 60_000,
+        }
+    }
+
     /// Journal length that triggers compaction regardless of the snapshot's size, because a process
     /// that loads the model must read the entries one by one.
     pub(crate) fn journal_entries_max(self) -> u64 {

@@ -27,6 +27,8 @@ use crate::{
     scope::ModelScope,
 };
 
+mod samples;
+
 const ALICE: Option<AccountId> = Some(AccountId(7));
 
 fn message(number: u32, words: &str) -> String {

@@ -11,17 +11,18 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use mailrook_filter_tokens::MessageTokens;
 use mailrook_store_api::{StoreError, shared_state::Swap};
-use mailrook_types::{BlobHash, TrainingLabel};
+use mailrook_types::{AccountId, BlobHash, TrainingLabel};
 use rand::random;
 
 use crate::{
     counts::CountsDelta,
     model_copy::ModelCopy,
     rows::{RECORDS, TrainedMessage},
+    samples::{Sample, sample_id},
 };
 
-/// Maximum tokens per journal entry: 250 KB, which fits in a Raft log entry.
-const TOKENS_PER_ENTRY: usize = 50_000;
+/// Maximum tokens per journal entry: 250 KB of counts and samples, which fits in a Raft log entry.
+const TOKENS_PER_ENTRY: usize = 25_000;
 
 /// Maximum attempts when the same message is labelled concurrently.
 const CONFLICT_RETRIES_MAX: usize = 8;
@@ -87,6 +88,15 @@ impl ModelCopy {
         self: &Arc<ModelCopy>,
         samples: &[TrainingSample],
     ) -> Result<usize, StoreError> {
+        self.learn_as(None, &deduplicate(samples)).await
+    }
+
+    /// Like [`ModelCopy::learn`], for distinct messages that `contributor` has labelled.
+    pub(crate) async fn learn_as(
+        self: &Arc<ModelCopy>,
+        contributor: Option<AccountId>,
+        samples: &[TrainingSample],
+    ) -> Result<usize, StoreError> {
         let mut learnt = 0;
         let mut rest = samples;
         while !rest.is_empty() {
@@ -97,7 +107,7 @@ impl ModelCopy {
             };
             let count = rest.iter().take_while(fits).count().max(1);
             let (some, after) = rest.split_at(count);
-            learnt += self.learn_batch(some).await?;
+            learnt += self.learn_batch(contributor, some).await?;
             rest = after;
         }
         Ok(learnt)
@@ -121,6 +131,7 @@ impl ModelCopy {
 
     async fn learn_batch(
         self: &Arc<ModelCopy>,
+        contributor: Option<AccountId>,
         samples: &[TrainingSample],
     ) -> Result<usize, StoreError> {
         let era = {
@@ -129,21 +140,56 @@ impl ModelCopy {
             position.root.reset_count
         };
         let wants_guesses = self.counts.read().wants_guesses();
-        let wanted = samples
+        // A sample can outlive its message's record.
+        let is_new = |message: BlobHash| self.samples.read().get(message).is_none();
+        let wanted: Vec<&TrainingSample> = samples
             .iter()
-            .filter(|sample| wants_guesses || !sample.is_guess);
-        // If a message occurs more than once, its last label wins.
-        let by_message = wanted.map(|sample| (sample.message, sample));
-        let samples: BTreeMap<BlobHash, &TrainingSample> = by_message.collect();
-        let relabelled = self.write_labels(era, samples.into_values()).await?;
+            .filter(|sample| !sample.is_guess || (wants_guesses && is_new(sample.message)))
+            .collect();
+        let relabelled = self.write_labels(era, wanted.into_iter()).await?;
         let changes = relabelled
             .iter()
             .map(|done| (&done.sample.tokens, done.previous_label, done.sample.label));
         let change = CountsDelta::from_label_changes(changes);
-        if !change.is_empty() {
-            self.append(change).await?;
+        let samples = self.sample_changes(contributor, samples, &relabelled);
+        if !change.is_empty() || !samples.is_empty() {
+            self.append(change, samples).await?;
         }
         Ok(relabelled.len())
+    }
+
+    /// Returns the changes to the stored samples. Repeating an explicit label supplies a missing
+    /// sample, and an administrator who repeats a user's label vouches for it.
+    fn sample_changes(
+        &self,
+        contributor: Option<AccountId>,
+        samples: &[TrainingSample],
+        relabelled: &[LabelChange<'_>],
+    ) -> Vec<Sample> {
+        let set = self.samples.read();
+        let differs = |sample: &TrainingSample| match set.get(sample.message) {
+            Some(held) => {
+                held.label != sample.label || (contributor.is_none() && held.contributor.is_some())
+            }
+            None => sample.label.is_some(),
+        };
+        let changed = samples.iter().filter(|sample| {
+            relabelled
+                .iter()
+                .any(|done| done.sample.message == sample.message)
+                || (!sample.is_guess && differs(sample))
+        });
+        let stored = |sample: &TrainingSample| Sample {
+            id: sample_id(sample.message),
+            label: sample.label,
+            is_guess: sample.is_guess,
+            contributor,
+            tokens: match sample.label {
+                Some(_) => sample.tokens.training_tokens().collect(),
+                None => Arc::default(),
+            },
+        };
+        changed.map(stored).collect()
     }
 
     /// Writes the labels. Returns the messages whose label has changed.
@@ -190,4 +236,15 @@ impl ModelCopy {
         done.retain(|done| done.previous_label != done.sample.label);
         Ok(done)
     }
+}
+
+/// Keeps one label per message: an explicit one before a guess, and otherwise the last.
+pub(crate) fn deduplicate(samples: &[TrainingSample]) -> Vec<TrainingSample> {
+    let guesses = samples.iter().filter(|sample| sample.is_guess);
+    let explicit = samples.iter().filter(|sample| !sample.is_guess);
+    let mut by_message = BTreeMap::new();
+    for sample in guesses.chain(explicit) {
+        by_message.insert(sample.message, sample);
+    }
+    by_message.into_values().cloned().collect()
 }

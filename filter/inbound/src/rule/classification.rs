@@ -1,6 +1,8 @@
 //! Rule for the classifier that the site's users have trained.
 
-use mailrook_bayes::{ClassificationError, JunkClassification, JunkVerdict};
+use mailrook_bayes::{
+    ClassificationError, GOOD_SCORE_MAX, JUNK_SCORE_MIN, JunkClassification, JunkVerdict,
+};
 
 use crate::SpamScore;
 
@@ -8,18 +10,37 @@ use crate::SpamScore;
 /// sender reputation, because users' training takes priority.
 const JUNK: SpamScore = SpamScore(60);
 
-/// Score for a Bayes verdict of ham. It offsets the score of a misconfigured server.
+/// Score just below a verdict of spam. Other rules must add to it to reach the threshold.
+const LIKELY_JUNK: SpamScore = SpamScore(35);
+
+/// Classifier score above which a message gets points.
+const LIKELY_SCORE_MIN: f64 = 0.55;
+
+/// Score for certain ham. It offsets the score of a misconfigured server.
 const GOOD: SpamScore = SpamScore(-20);
 
 /// Returns the rule name and score for a Bayes verdict. `None` if the classifier is undecided.
 pub(crate) fn score_classification(
     opinion: &Result<JunkClassification, ClassificationError>,
 ) -> Option<(&'static str, SpamScore)> {
-    match opinion.as_ref().ok()?.verdict() {
-        JunkVerdict::Junk => Some(("BAYES_JUNK", JUNK)),
-        JunkVerdict::Good => Some(("BAYES_GOOD", GOOD)),
-        JunkVerdict::Unsure => None,
-    }
+    let opinion = opinion.as_ref().ok()?;
+    // Rises from nothing at the classifier score `from` to `full` at `to`.
+    let graded = |full: SpamScore, from: f64, to: f64| {
+        let share = ((opinion.score - from) / (to - from)).clamp(0.0, 1.0);
+        SpamScore((f64::from(full.0) * share).round() as i32)
+    };
+    let (name, points) = match opinion.verdict() {
+        JunkVerdict::Junk => ("BAYES_JUNK", JUNK),
+        JunkVerdict::Unsure if opinion.score > LIKELY_SCORE_MIN => (
+            "BAYES_LIKELY_JUNK",
+            graded(LIKELY_JUNK, LIKELY_SCORE_MIN, JUNK_SCORE_MIN),
+        ),
+        JunkVerdict::Unsure | JunkVerdict::Good => (
+            "BAYES_GOOD",
+            graded(GOOD, 2.0 * GOOD_SCORE_MAX, GOOD_SCORE_MAX),
+        ),
+    };
+    (points != SpamScore::ZERO).then_some((name, points))
 }
 
 #[cfg(test)]
@@ -27,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_is_sure_counts() {
+    fn points_rise_with_the_probability() {
         let points = |score| {
             let opinion = JunkClassification {
                 score,
@@ -39,6 +60,10 @@ mod tests {
             score_classification(&Ok(opinion)).map(|(_, points)| points)
         };
         assert_eq!(points(0.99), Some(JUNK));
+        assert_eq!(points(0.8), Some(JUNK));
+        assert_eq!(points(0.75), Some(SpamScore(28)));
+        assert_eq!(points(0.6), Some(SpamScore(7)));
+        assert_eq!(points(0.3), Some(SpamScore(-10)));
         assert_eq!(points(0.5), None);
         assert_eq!(points(0.01), Some(GOOD));
         assert_eq!(

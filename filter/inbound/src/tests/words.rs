@@ -24,7 +24,7 @@ pub(crate) fn junk(number: usize) -> String {
     message(number, "cheap pills without prescription, click now").replace("\r\n", "\n")
 }
 
-/// Trains with `each` junk and good messages. The site has a verdict from 200 of each, the user who trained it from 50.
+/// Trains with `each` junk and good messages. One user's training applies only to their own mail.
 pub(crate) async fn teach(rig: &Rig, by: Option<AccountId>, each: usize) {
     let lesson = |number, words, label| {
         let text = message(number, words);
@@ -51,7 +51,10 @@ pub(crate) async fn teach(rig: &Rig, by: Option<AccountId>, each: usize) {
     };
     let lessons: Vec<_> = (0..each).flat_map(both).collect();
     let model = JunkClassifier::new(Arc::new(rig.twin.clone()));
-    model.learn(by, &lessons).await.unwrap();
+    match by {
+        Some(user) => model.learn_from_user(user, &lessons).await.unwrap(),
+        None => model.learn(None, &lessons).await.unwrap(),
+    };
 }
 
 /// Complaints about junk contain it.

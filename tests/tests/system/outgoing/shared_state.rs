@@ -31,7 +31,7 @@ const BEGUN_PER_CONNECTION: usize = 40;
 const WORDS_KNOWN_WITHIN: Duration = Duration::from_secs(30);
 /// Additional time for a busy machine.
 const SLACK: Duration = Duration::from_secs(60);
-/// Messages of each class that Bayes needs before it judges mail.
+/// Messages of each class that Bayes is trained on.
 const LEARNT: usize = 200;
 const STRANGER: &str = "stranger@nowhere.example";
 
