@@ -393,11 +393,10 @@ fn assert_whole(server: &Server, answers: &Answers) {
         &answers.domains,
         "domains",
     );
-    assert_says(
-        &server.json(&["alias", "list"]),
-        &answers.aliases,
-        "aliases",
-    );
+    // The upgrade adds the default aliases.
+    let mut aliases = server.json(&["alias", "list"]);
+    (aliases.as_array_mut().unwrap()).retain(|alias| alias["is_default"] != true);
+    assert_says(&aliases, &answers.aliases, "aliases");
     for (arguments, expected) in &answers.listings {
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
         assert_says(&server.json(&arguments), expected, &arguments.join(" "));

@@ -12,13 +12,14 @@ mod entries;
 mod groups;
 mod guard;
 mod membership;
+mod nested_senders;
 mod senders;
 
 use std::collections::{HashMap, HashSet};
 
 use mailrook_ldap::Snapshot;
 use mailrook_store_api::{
-    meta::{DirectoryEdit, PolicySubject},
+    meta::{DirectoryEdit, PolicyKey, PolicySubject},
     policies,
 };
 use mailrook_types::{AccountId, Address};
@@ -75,8 +76,8 @@ pub(crate) struct Step {
     /// Entry IDs of group members whose accounts this run creates. These accounts are added to the
     /// alias targets in the step's last edit.
     pub(crate) new_members: Vec<String>,
-    /// Group's address and user's entry ID for each permitted sender whose account this run creates.
-    pub(crate) new_senders: Vec<(Address, String)>,
+    /// Restriction's key and user's entry ID for each permitted sender whose account this run creates.
+    pub(crate) new_senders: Vec<(PolicyKey, String)>,
     /// Account whose stored password hashes this step invalidates.
     pub(crate) locks_out: Option<AccountId>,
 }
@@ -134,6 +135,8 @@ struct Planner<'a> {
     /// Accounts of vanished entries that are held back. They stay in their groups.
     held_accounts: HashSet<AccountId>,
     report_missing_members: bool,
+    /// True if a sender restriction that LDAP no longer shows is removed.
+    lifts_restrictions: bool,
     plan: Plan,
 }
 
@@ -190,6 +193,9 @@ fn plan_around(
     let granted = claims::settle(state, &holders, &mut entries, &mut problems);
     let held = entries.iter().filter(|entry| entry.is_held);
     let held_accounts = held.filter_map(|entry| Some(entry.account?.record.id));
+    let harm = Harm::assess(state, snapshot, &entries, options.disable_percent_max);
+    // Such a plan is never applied: it lists what `force` would do.
+    let is_stopped = avoided.is_none() && harm.is_some() && options.is_guarded();
     let planner = Planner {
         state,
         entries: &entries,
@@ -200,13 +206,13 @@ fn plan_around(
         new_links: HashMap::new(),
         held_accounts: held_accounts.collect(),
         report_missing_members: options.report_missing_members,
+        lifts_restrictions: options.force || is_stopped,
         plan: Plan {
             problems,
             skipped,
             ..Plan::default()
         },
     };
-    let harm = Harm::assess(state, snapshot, &entries, options.disable_percent_max);
     (planner.run(), harm)
 }
 

@@ -10,6 +10,7 @@ use mailrook_store_api::{
         SETTING_TRANSACTION_EPOCH, meta_list, meta_query, transaction_epoch,
     },
     policies::{self, Policy, Stored},
+    site_domain::default_aliases,
 };
 use mailrook_types::{AccountId, Address, Domain, Feature};
 
@@ -40,6 +41,8 @@ pub(crate) struct DirectoryState {
     pub(crate) disablements: HashMap<AccountId, Vec<u8>>,
     /// Records that restrict the senders of each alias.
     pub(crate) restrictions: HashMap<Address, Restriction>,
+    /// Records that each alias takes from its nested groups, by the ID of their entry.
+    pub(crate) nested_restrictions: HashMap<Address, HashMap<String, Restriction>>,
     /// IDs of the disabled entries that the snapshot lacks. The caller of `read` sets them.
     pub(crate) disabled_outside_filter: HashSet<String>,
     /// True if the cluster has `Feature::ExtendedLdapSync`. The caller of `read` sets it.
@@ -103,6 +106,7 @@ impl DirectoryState {
         state.read_aliases(directory).await?;
         state.read_links(directory).await?;
         state.read_grants(directory).await?;
+        state.read_nested_restrictions(directory).await?;
         state.read_disablements(directory).await?;
         state.referrers = state.find_referrers();
         Ok(state)
@@ -201,6 +205,10 @@ impl DirectoryState {
             };
             self.aliases.insert(alias.address.to_lowercase(), alias);
         }
+        // The directory gives the address of a default alias to any entry that claims it.
+        for address in default_aliases(directory).await? {
+            self.aliases.remove(&address);
+        }
         Ok(())
     }
 
@@ -241,6 +249,21 @@ impl DirectoryState {
                         self.with_grants.insert(address.to_lowercase());
                     }
                 }
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_nested_restrictions(
+        &mut self,
+        directory: &dyn AccountDirectory,
+    ) -> Result<(), StoreError> {
+        let selection = PolicySelection::Kind(PolicyKind::NESTED_SENDERS);
+        for record in policies::records(directory, selection).await? {
+            if let PolicySubject::Alias(address) = &record.key.owner {
+                let of_alias = self.nested_restrictions.entry(address.to_lowercase());
+                let of_group = of_alias.or_default().entry(record.key.name).or_default();
+                of_group.insert(record.key.target, record.value);
             }
         }
         Ok(())

@@ -177,6 +177,10 @@ pub struct AliasInfo {
     /// Senders who may send mail to the alias; `None` for anyone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub senders: Option<Vec<String>>,
+    /// True for a `postmaster` alias that the server created. Adding targets, or an account of that
+    /// name, replaces it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_default: bool,
 }
 
 /// A mailbox.

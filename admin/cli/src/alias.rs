@@ -159,9 +159,15 @@ fn add(alias: &Address, targets: Vec<Address>, context: &Context) -> Result<(), 
     }
     let after = targets_of(alias, context)?;
     let added = missing_from(&before, &after);
+    let replaced = missing_from(&after, &before);
     let change = match added.is_empty() {
         true => "Nothing changed.".to_owned(),
-        false => format!("Added {}.", joined(&added)),
+        false if replaced.is_empty() => format!("Added {}.", joined(&added)),
+        false => format!(
+            "Added {}, in place of the default {}.",
+            joined(&added),
+            joined(&replaced)
+        ),
     };
     let result =
         json!({"done": true, "changed": !added.is_empty(), "added": added, "targets": after});
@@ -183,9 +189,15 @@ fn remove(alias: &Address, targets: Vec<Address>, context: &Context) -> Result<(
         address: alias.clone(),
         targets,
     })?;
-    let after = targets_of(alias, context)?;
+    let remaining = find(alias, context)?;
+    let is_gone = remaining.is_none();
+    let after = remaining.map_or_else(Vec::new, |found| found.targets);
+    let settings = match is_gone {
+        true => settings,
+        false => DependentSettings::default(),
+    };
     let removed = missing_from(&after, &before);
-    if removed.is_empty() {
+    if removed.is_empty() && !is_gone {
         return Err(CliError::Refused(format!(
             "nothing changed: {alias} does not include {}; it expands to {}",
             joined(&unknown),
@@ -197,7 +209,15 @@ fn remove(alias: &Address, targets: Vec<Address>, context: &Context) -> Result<(
             .output
             .warn(&format!("{alias} did not include {}", joined(&unknown)));
     }
-    let (dependents, text) = match after.is_empty() {
+    let (dependents, text) = match is_gone {
+        false if after.is_empty() => (
+            Dependents::default(),
+            format!(
+                "Removed {}.\n{alias} has no target, and keeps its sender restriction and grants. \
+                 To remove it, run `mailrook alias remove {alias}`.",
+                joined(&removed)
+            ),
+        ),
         true => {
             let dependents = Dependents::fetch(alias, context)?;
             let effects = dependents.alias_removal() + &settings_removal(&settings);
@@ -233,7 +253,10 @@ fn missing_from(list: &[Address], candidates: &[Address]) -> Vec<Address> {
 
 fn joined(addresses: &[Address]) -> String {
     let texts: Vec<String> = addresses.iter().map(Address::to_string).collect();
-    texts.join(", ")
+    match texts.is_empty() {
+        true => "nobody".to_owned(),
+        false => texts.join(", "),
+    }
 }
 
 fn is_anybody(alias: &Address) -> bool {
@@ -276,6 +299,13 @@ fn address_before(address: &Address) -> Option<Address> {
 /// Fetches the aliases of a given domain, or of all domains.
 pub(super) fn all(domain: Option<Domain>, context: &Context) -> Result<Vec<AliasInfo>, CliError> {
     context.collect(AdminRequest::alias_list(domain, None, None, None))
+}
+
+/// Fetches the aliases that an import has to respect: all but the default ones, which it replaces.
+pub(super) fn chosen(context: &Context) -> Result<Vec<AliasInfo>, CliError> {
+    let mut aliases = all(None, context)?;
+    aliases.retain(|alias| !alias.is_default);
+    Ok(aliases)
 }
 
 fn list(only: Option<Domain>, context: &Context) -> Result<(), CliError> {

@@ -130,7 +130,7 @@ impl Dependents {
         [
             line("Aliases that lose this target", &self.aliases),
             line(
-                "Aliases also removed, because this is their only target",
+                "Aliases also removed, or left empty for their settings, because this is their only target",
                 &self.sole_target_of,
             ),
             line(
@@ -160,8 +160,8 @@ impl Dependents {
     }
 }
 
-/// Accounts that get mail for `postmaster@`, in lower case, each with those domains. The oldest
-/// account gets that mail by default, so a removal or a rename can redirect it.
+/// Accounts that get mail for `postmaster@`, in lower case, each with those domains. A removal or
+/// a rename can redirect that mail.
 pub struct Postmasters(BTreeMap<String, BTreeSet<Domain>>);
 
 impl Postmasters {
@@ -185,11 +185,22 @@ impl Postmasters {
         }
     }
 
-    /// Warns of each account that has gained the postmaster's mail of a domain since the query.
+    /// Warns of each account that has gained the postmaster's mail of a domain since the query, and
+    /// of such mail that no account gets any more.
     pub fn warn_of_changes(mut self, context: &Context) {
         let Some(current) = Postmasters::fetch(context) else {
             return;
         };
+        let served = BTreeSet::from_iter(current.0.values().flatten());
+        let lost = self.0.values().flatten().filter(|of| !served.contains(of));
+        let lost = Vec::from_iter(lost.map(|domain| format!("postmaster@{domain}")));
+        if !lost.is_empty() {
+            context.output.warn(&format!(
+                "no account gets the mail for {} now; to choose the recipient, run `mailrook alias \
+                 add postmaster@DOMAIN ADDRESS`",
+                lost.join(", ")
+            ));
+        }
         for (account, domains) in current.0 {
             let before = self.0.remove(&account).unwrap_or_default();
             let gained = domains.difference(&before);

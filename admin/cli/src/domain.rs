@@ -21,7 +21,7 @@ pub enum Command {
     /// Add a domain and accept mail for it
     #[command(
         after_help = "Example:\n  mailrook domain add example.org\n\nMail to postmaster@ and abuse@ goes to \
-         the domain's oldest account, unless you add aliases for them.\nDKIM keys are created for \
+         the site's postmaster, unless you add aliases for them.\nDKIM keys are created for \
          the domain; `mailrook domain dns` shows the records to publish."
     )]
     Add {

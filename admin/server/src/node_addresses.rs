@@ -64,7 +64,11 @@ impl RequestHandler {
         let published = policies::list::<NodeAddresses>(directory, None).await?;
         let mut nodes = directory.list(meta_list::nodes()).all().await?;
         nodes.retain(|node| !matches!(node.state, NodeState::Removed { .. }));
-        let members: HashSet<String> = nodes.into_iter().map(|node| node.name).collect();
+        let mut members: HashSet<String> = nodes.into_iter().map(|node| node.name).collect();
+        // A standalone server is not registered, but the directory needs its hostname.
+        if members.is_empty() {
+            members.insert(own.node.clone());
+        }
         let mut changes = Vec::new();
         if members.contains(&own.node) && published.iter().all(|record| record.value != own) {
             changes.push(policies::put(NodeAddresses::key(&own.node), &own));

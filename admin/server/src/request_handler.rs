@@ -700,6 +700,7 @@ impl RequestHandler {
 
     async fn aliases(&self, range: AddressRange) -> AdminResult {
         let info = |record: AliasRecord| AliasInfo {
+            is_default: false,
             alias: record.address,
             targets: record.targets,
             senders: None,

@@ -3,14 +3,31 @@
 use mailrook_admin_api::{AdminRequest, AdministratorReply, Finding, LifecycleRequest, Severity};
 use mailrook_store_api::{
     DirectoryCalls,
-    meta::{RecipientResolution, meta_list},
-    site_domain::{SiteDomain, SiteDomainOrigin},
+    meta::{RecipientResolution, SETTING_POSTMASTER_CURSOR, meta_command, meta_list},
+    site_domain::{SiteDomain, SiteDomainOrigin, default_aliases},
 };
-use mailrook_types::{Domain, Feature};
+use mailrook_types::{Address, Domain, Feature};
 
 use crate::request_handler::{AdminError, RequestHandler};
 
 impl RequestHandler {
+    /// Completes the default aliases of a site with more domains than the upgrade's command covers.
+    ///
+    /// # Errors
+    /// Fails if the directory is unavailable.
+    pub async fn finish_postmaster_upgrade(&self) -> Result<(), AdminError> {
+        while self
+            .directory
+            .setting(SETTING_POSTMASTER_CURSOR)
+            .await?
+            .is_some()
+        {
+            let step = meta_command::raise_feature_level(Feature::PostmasterAliases.level());
+            self.directory.write(step).await??;
+        }
+        Ok(())
+    }
+
     /// Records the site domain before a request that changes the list of domains.
     pub(crate) async fn keep_site_domain(&self, request: &AdminRequest) -> Result<(), AdminError> {
         let changes_domains = matches!(
@@ -48,7 +65,7 @@ impl RequestHandler {
         })
     }
 
-    /// Warns if the site's own mail may go to a customer.
+    /// Warns if the site's own mail reaches nobody, or may go to a customer.
     pub(crate) async fn examine_postmaster(
         &self,
         hostname: &Domain,
@@ -59,15 +76,8 @@ impl RequestHandler {
         };
         let (postmaster, domain) = (site.postmaster(), &site.domain);
         let warning = |text: String| Finding::new(Severity::Warning, "postmaster", hostname, text);
-        if let RecipientResolution::Local { accounts, .. } = directory.resolve(&postmaster).await?
-            && let [only] = &accounts[..]
-            && only.address.domain != directory.canonical_domain(domain).await?
-            && directory.traversed_aliases(&postmaster).await?.is_empty()
-        {
-            let text = format!(
-                "Mail for the site's postmaster goes to {}, because {domain} has no account.",
-                only.address
-            );
+        if let Some(fault) = self.postmaster_fault(&postmaster).await? {
+            let text = format!("Mail for the site's postmaster {fault}.");
             let advice = format!("Run `mailrook alias add {postmaster} ADDRESS`.");
             return Ok(Some(warning(text).with_advice(advice)));
         }
@@ -84,5 +94,35 @@ impl RequestHandler {
             warning(text)
                 .with_advice("Name the site's own domain: `mailrook admin postmaster DOMAIN`.")
         }))
+    }
+
+    /// Describes what becomes of the mail of the site's postmaster, if that needs attention.
+    async fn postmaster_fault(&self, postmaster: &Address) -> Result<Option<String>, AdminError> {
+        let directory = &*self.directory;
+        let postmaster = &directory.canonical_address(postmaster).await?;
+        let RecipientResolution::Local {
+            accounts,
+            elsewhere,
+            ..
+        } = directory.resolve(postmaster).await?
+        else {
+            return Ok(None);
+        };
+        if elsewhere.contains(postmaster) {
+            return Ok(Some("has no recipient, and waits in the queue".to_owned()));
+        }
+        let [only] = &accounts[..] else {
+            return Ok(None);
+        };
+        let is_chosen = !directory.traversed_aliases(postmaster).await?.is_empty()
+            && !default_aliases(directory).await?.contains(postmaster);
+        let record = directory.account_by_id(only.account).await?;
+        let reason = match record {
+            _ if is_chosen => return Ok(None),
+            _ if only.address.domain != postmaster.domain => "in another domain",
+            Some(record) if !record.enabled => "disabled",
+            _ => return Ok(None),
+        };
+        Ok(Some(format!("goes to {}, which is {reason}", only.address)))
     }
 }

@@ -33,7 +33,7 @@ use super::{
 
 /// Note on the references that still lead to the removed account.
 const NEW_ID_NOTE: &str = "The restored account has a new ID. If it received \
-    postmaster@ as the domain's oldest account, add that address with `mailrook alias add`.";
+    postmaster@ without an alias, add that address with `mailrook alias add`.";
 
 /// Policies that an account gets before it can log in or forward mail.
 const RESTRICTIONS: [PolicyKind; 5] = [

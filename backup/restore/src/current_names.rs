@@ -99,6 +99,7 @@ impl CurrentNames {
             },
             target: self.address(&route.target),
             user: route.user,
+            is_default: route.is_default,
         };
         Ok(past_routes(directory)?.into_iter().map(translate).collect())
     }

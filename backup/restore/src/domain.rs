@@ -184,6 +184,7 @@ impl DomainAccounts {
                 None => losses.add(&route.target, route.to_string()),
             }
         }
+        routes.retain(|route| !(route.is_default && route.is_superseded(restore.live)));
         routes.retain(|route| !route.exists(restore.live));
         Ok(routes)
     }

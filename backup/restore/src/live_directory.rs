@@ -1,6 +1,6 @@
 //! Accounts, aliases and domains of the running cluster, as they are when a restore starts.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use mailrook_admin_api::{AccountInfo, AdminRequest, RESTORE_STAGING_PREFIX, restore_calls};
 use mailrook_store_api::meta::{AccountRecord, DomainRecord};
@@ -17,6 +17,8 @@ pub(super) struct LiveDirectory {
     /// Ids of the synced accounts, by the ID of their LDAP entry.
     synced: HashMap<String, String>,
     aliases: HashMap<Address, Vec<Address>>,
+    /// Aliases that the server created itself, and that an account or alias replaces.
+    default_aliases: HashSet<Address>,
     /// Domains with their catch-alls.
     domains: HashMap<Domain, Option<Address>>,
     /// Creation time of each domain (RFC 3339).
@@ -36,6 +38,9 @@ impl LiveDirectory {
             live.domains.insert(info.domain, info.catch_all);
         }
         for info in server.collect(AdminRequest::alias_list(None, None, None, None))? {
+            if info.is_default {
+                live.default_aliases.insert(info.alias.to_lowercase());
+            }
             live.aliases.insert(info.alias.to_lowercase(), info.targets);
         }
         for info in server.collect(AdminRequest::account_list(None, None, None, None))? {
@@ -93,6 +98,10 @@ impl LiveDirectory {
         self.aliases.get(&address.to_lowercase()).map(Vec::as_slice)
     }
 
+    pub(super) fn is_default_alias(&self, address: &Address) -> bool {
+        self.default_aliases.contains(&address.to_lowercase())
+    }
+
     pub(super) fn has_domain(&self, domain: &Domain) -> bool {
         self.domains.contains_key(domain)
     }
@@ -139,7 +148,7 @@ impl LiveDirectory {
                 account.created
             )));
         }
-        if self.alias(address).is_some() {
+        if self.alias(address).is_some() && !self.is_default_alias(address) {
             return Err(RestoreError::Refused(format!(
                 "{address} is an alias now. Remove it with `mailrook alias remove {address}`, or restore into another account with --into"
             )));

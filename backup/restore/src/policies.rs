@@ -195,6 +195,14 @@ impl PolicyTransfer<'_> {
         if key.kind == PolicyKind::LDAP_LINK && !is_recreated {
             return Ok(());
         }
+        // An existing alias keeps the targets that were chosen, and what the sync derived for it.
+        if matches!(
+            key.kind,
+            PolicyKind::DEFAULT_ALIAS | PolicyKind::NESTED_SENDERS
+        ) && !is_recreated
+        {
+            return Ok(());
+        }
         // A role or token may have been revoked since the backup, so it is only reported.
         is_recreated &= !matches!(key.kind, PolicyKind::ADMIN_ROLE | PolicyKind::ADMIN_TOKEN);
         // A journal's recipient can be removed only after the journal has ended. An existing site,
@@ -313,6 +321,8 @@ fn describe(kind: PolicyKind, name: &str, subjects: &[&str]) -> String {
     let kind = match kind {
         PolicyKind::RULE => "rule",
         PolicyKind::ALIAS_SENDERS => "sender restriction",
+        PolicyKind::NESTED_SENDERS => "nested sender restriction",
+        PolicyKind::DEFAULT_ALIAS => "default status",
         PolicyKind::SENDER_RELAY => "relay host",
         PolicyKind::SEND_AS => "send-as grant",
         PolicyKind::ACCOUNT_SHARE => "share",

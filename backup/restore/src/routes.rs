@@ -6,7 +6,9 @@ use std::{
 };
 
 use mailrook_admin_api::{AdminRequest, PolicyState, RestoredSetting};
-use mailrook_store_api::meta::{AccountRecord, DomainRecord, PolicySubject, meta_list, meta_query};
+use mailrook_store_api::meta::{
+    AccountRecord, DomainRecord, PolicyKind, PolicySelection, PolicySubject, meta_list, meta_query,
+};
 use mailrook_types::{Address, Domain, LocalPart};
 
 use super::{
@@ -25,6 +27,8 @@ pub(super) struct Route {
     pub(super) target: Address,
     /// User of whom the target was a subaddress, in lowercase.
     pub(super) user: Option<LocalPart>,
+    /// True if the server had created the alias itself.
+    pub(super) is_default: bool,
 }
 
 /// Recipients that a [`Route`] matches: an alias address, or a domain's unknown users.
@@ -58,6 +62,8 @@ impl Route {
         let target = self.target.to_lowercase();
         let is_target = |other: &Address| other.to_lowercase() == target;
         match &self.from {
+            // The next target that is added would replace this one.
+            RouteSource::Alias(alias) if live.is_default_alias(alias) && !self.is_default => false,
             RouteSource::Alias(alias) => live
                 .alias(alias)
                 .is_some_and(|all| all.iter().any(is_target)),
@@ -65,9 +71,15 @@ impl Route {
         }
     }
 
-    /// True if the route would replace a catch-all that was set after the backup.
+    /// True if the route would change a catch-all or a postmaster that was set after the backup.
     pub(super) fn is_superseded(&self, live: &LiveDirectory) -> bool {
-        matches!(&self.from, RouteSource::CatchAll(domain) if live.catch_all(domain).is_some())
+        match &self.from {
+            RouteSource::CatchAll(domain) => live.catch_all(domain).is_some(),
+            RouteSource::Alias(alias) => {
+                let has_targets = live.alias(alias).is_some_and(|all| !all.is_empty());
+                self.is_default && (has_targets || live.account(alias).is_some())
+            }
+        }
     }
 
     /// Adds the route to the running cluster. `account` is its target, if that is known.
@@ -183,6 +195,12 @@ pub(super) fn past_routes(directory: &DirectoryState<'_>) -> Result<Vec<Route>, 
         let from = RouteSource::CatchAll(record.domain);
         targets.extend(record.catch_all.map(|target| (from, target)));
     }
+    let marks = meta_list::policies(PolicySelection::Kind(PolicyKind::DEFAULT_ALIAS));
+    let defaults: HashSet<_> = directory
+        .list(marks)?
+        .into_iter()
+        .map(|mark| mark.key.owner)
+        .collect();
     let (delimiters, mut routes) = (directory.delimiters()?, Vec::new());
     for (from, target) in targets {
         let (mut name, mut user) = (target.to_lowercase(), None);
@@ -193,7 +211,14 @@ pub(super) fn past_routes(directory: &DirectoryState<'_>) -> Result<Vec<Route>, 
             user = Some(shorter.local.clone());
             name = shorter;
         }
-        routes.push(Route { from, target, user });
+        let is_default = matches!(&from, RouteSource::Alias(alias)
+            if defaults.contains(&PolicySubject::Alias(alias.clone())));
+        routes.push(Route {
+            from,
+            target,
+            user,
+            is_default,
+        });
     }
     Ok(routes)
 }

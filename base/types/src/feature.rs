@@ -134,6 +134,8 @@ features! {
     JobEdits = 15, "splitting or redirecting a queued job";
     RecipientDelimiters = 15, "changing the recipient delimiter";
     LmtpSockets = 15, "LMTP to a Unix socket";
+    PostmasterAliases = 15, "routing the postmaster's mail by aliases alone";
+    EmptyAliases = 15, "keeping an alias that has lost its last target";
 }
 
 impl Feature {

@@ -32,6 +32,16 @@ impl Policy for AliasSenders {
     const KIND: PolicyKind = PolicyKind::ALIAS_SENDERS;
 }
 
+/// Restriction that an LDAP group takes from a nested group, which its flat alias does not pass
+/// through. The name in the key identifies the nested group. The records either have the layout of
+/// [`AliasSenders`], or are a single one whose target is the restricted alias of that group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NestedSenders(pub AliasSenders);
+
+impl Policy for NestedSenders {
+    const KIND: PolicyKind = PolicyKind::NESTED_SENDERS;
+}
+
 /// Sender of mail to an alias.
 #[derive(Clone, Copy, Debug)]
 pub enum AliasSender<'a> {
@@ -55,8 +65,21 @@ pub enum AliasAccess {
 }
 
 /// Cache of the restrictions of all aliases.
-pub struct AliasRestrictions(PolicyCache<AliasSenders, HashMap<Address, Restriction>>);
+pub struct AliasRestrictions {
+    own: PolicyCache<AliasSenders, HashMap<Address, Restriction>>,
+    nested: PolicyCache<NestedSenders, HashMap<Address, NestedGroups>>,
+}
 
+/// Restricted groups within one LDAP group.
+#[derive(Default)]
+struct NestedGroups {
+    /// Restrictions from LDAP, by the ID of their entry.
+    copied: HashMap<String, Restriction>,
+    /// Groups that were restricted locally.
+    aliases: Vec<Address>,
+}
+
+#[derive(Default)]
 struct Restriction {
     senders: AliasSenders,
     accounts: Vec<AccountId>,
@@ -66,32 +89,41 @@ struct Restriction {
 
 impl Default for AliasRestrictions {
     fn default() -> AliasRestrictions {
-        AliasRestrictions(PolicyCache::new(by_alias))
+        AliasRestrictions {
+            own: PolicyCache::new(by_alias),
+            nested: PolicyCache::new(nested_by_alias),
+        }
     }
 }
 
 impl AliasRestrictions {
-    /// Checks the sender against every alias in the expansion of `recipient`.
+    /// Checks the sender against every alias and nested LDAP group in the expansion of `recipient`.
     pub async fn check(
         &self,
         directory: &dyn AccountDirectory,
         recipient: &Address,
         sender: AliasSender<'_>,
     ) -> Result<AliasAccess, StoreError> {
-        let restrictions = self.0.get(directory).await?;
+        let restrictions = self.own.get(directory).await?;
+        let nested = self.nested.get(directory).await?;
         let mut access = AliasAccess::Permitted;
-        if restrictions.is_empty() {
+        if restrictions.is_empty() && nested.is_empty() {
             return Ok(access);
         }
         for alias in directory.traversed_aliases(recipient).await? {
-            let Some(restriction) = restrictions.get(&alias.to_lowercase()) else {
-                continue;
-            };
-            if !restriction.permits(directory, sender).await? {
-                return Ok(AliasAccess::Denied(alias));
+            let key = alias.to_lowercase();
+            let mut applicable = Vec::from_iter(restrictions.get(&key));
+            if let Some(groups) = nested.get(&key) {
+                applicable.extend(groups.copied.values());
+                applicable.extend(groups.aliases.iter().filter_map(|of| restrictions.get(of)));
             }
-            if let AliasSender::Remote(_) = sender {
-                access = AliasAccess::NeedsProof(alias);
+            for restriction in applicable {
+                if !restriction.permits(directory, sender).await? {
+                    return Ok(AliasAccess::Denied(alias));
+                }
+                if let AliasSender::Remote(_) = sender {
+                    access = AliasAccess::NeedsProof(alias.clone());
+                }
             }
         }
         Ok(access)
@@ -152,6 +184,24 @@ fn is_member(group: &RecipientResolution, account: Option<AccountId>, address: &
     let address = address.to_lowercase();
     let at_backends = external.iter().map(|one| &one.address);
     (elsewhere.iter().chain(at_backends)).any(|one| one.to_lowercase() == address)
+}
+
+fn nested_by_alias(records: Vec<Stored<NestedSenders>>) -> HashMap<Address, NestedGroups> {
+    let mut all: HashMap<Address, NestedGroups> = HashMap::new();
+    for Stored { key, value, .. } in records {
+        let PolicySubject::Alias(alias) = key.owner else {
+            continue;
+        };
+        let groups = all.entry(alias.to_lowercase()).or_default();
+        match key.target {
+            Some(PolicySubject::Alias(inner)) => groups.aliases.push(inner.to_lowercase()),
+            Some(PolicySubject::Account(id)) => {
+                groups.copied.entry(key.name).or_default().accounts.push(id)
+            }
+            _ => groups.copied.entry(key.name).or_default().senders = value.0,
+        }
+    }
+    all
 }
 
 fn by_alias(mut records: Vec<Stored<AliasSenders>>) -> HashMap<Address, Restriction> {

@@ -18,7 +18,7 @@ mod rule;
 #[cfg(test)]
 mod tests;
 
-pub use alias_senders::{AliasAccess, AliasRestrictions, AliasSender, AliasSenders};
+pub use alias_senders::{AliasAccess, AliasRestrictions, AliasSender, AliasSenders, NestedSenders};
 pub use header::HeaderPattern;
 pub use hits::{HitCounter, Hits, forget_hits, read_hits};
 pub use index::RuleIndex;

@@ -74,7 +74,7 @@ pub async fn make(
         .iter()
         .filter(|account| !known.contains(&account.user))
         .map(|account| add(asker, account));
-    // The oldest account is the postmaster, which must be the same in every run.
+    // The first account is the postmaster, which must be the same in every run.
     if let Some(first) = adding.next() {
         first.await?;
     }

@@ -126,6 +126,12 @@ pub(super) fn start(
         |admin| Box::pin(admin.bind_forwardings()),
     );
     jobs.spawn_periodic(
+        "postmaster-upgrade",
+        on_leader(NODE_ADDRESSES_TICK),
+        admin.clone(),
+        |admin| Box::pin(admin.finish_postmaster_upgrade()),
+    );
+    jobs.spawn_periodic(
         "node-addresses",
         Schedule::every(NODE_ADDRESSES_TICK),
         admin.clone(),

@@ -246,7 +246,7 @@ fn domain_show_and_alias_show_describe_one_object() {
     assert_eq!(domain["alias_domains"], json!(["b.test"]));
     assert_eq!(
         (&domain["accounts"], &domain["aliases"]),
-        (&json!(1), &json!(2))
+        (&json!(1), &json!(3))
     );
     let shown = done("domain show b.test");
     assert!(shown.contains("alias of          a.test"), "{shown}");

@@ -114,7 +114,8 @@ fn dev_server_keeps_accounts_and_aliases_across_a_kill() {
     let (_, aliases, _) = second.admin(&["alias", "list", "--json"]);
     assert_eq!(
         aliases,
-        "[{\"alias\":\"all@example.test\",\"targets\":[\"user1@example.test\"]}]\n"
+        "[{\"alias\":\"all@example.test\",\"targets\":[\"user1@example.test\"]},\
+         {\"alias\":\"postmaster@example.test\",\"targets\":[\"user1@example.test\"],\"is_default\":true}]\n"
     );
     assert_eq!(second.end(Signal::INT), Some(0));
     assert!(

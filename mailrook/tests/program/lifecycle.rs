@@ -66,7 +66,7 @@ fn renamed_addresses_still_receive_mail_and_offboarding_forwards_it() {
 
     done(node, "mailbox share bob@a.test INBOX anyone read");
     let said = done(node, "domain rename a.test c.test --dry-run");
-    assert!(said.starts_with("2 accounts and 0 aliases would"), "{said}");
+    assert!(said.starts_with("2 accounts and 1 alias would"), "{said}");
     done(node, "rule add --recipient old@a.test --action reject");
     let (code, _, said) = node.run(&["domain", "rename", "a.test", "c.test"]);
     assert!(
@@ -136,7 +136,8 @@ fn restore_uses_the_new_name_of_a_renamed_domain() {
         await_messages(node, "bob@c.test", 1);
         let aliases = node.json(&["alias", "list", "--json"]).unwrap();
         let expected = serde_json::json!([
-            {"alias": "info@c.test", "targets": ["bob@c.test"], "senders": ["local"]}
+            {"alias": "info@c.test", "targets": ["bob@c.test"], "senders": ["local"]},
+            {"alias": "postmaster@c.test", "targets": ["ann@c.test"], "is_default": true}
         ]);
         assert_eq!(aliases, expected, "{what:?}");
     }

@@ -136,6 +136,10 @@ fn remove_commands_list_dependent_rules_grants_and_forwards() {
     says("account remove bob@b.test --yes --json", &settings);
     says(
         "alias remove sales@b.test alice@example.test",
+        &["keeps its sender restriction"],
+    );
+    says(
+        "alias remove sales@b.test",
         &["restriction on the senders of sales@b.test"],
     );
     says(
@@ -148,20 +152,22 @@ fn remove_commands_list_dependent_rules_grants_and_forwards() {
 }
 
 #[test]
-fn rename_and_removal_name_the_new_postmaster() {
+fn postmaster_mail_never_passes_to_the_next_account() {
     let machines = start_server();
     let node = &machines.nodes[0];
     let says = |line: &str, texts: &[&str]| check(node, line, 0, texts).unwrap();
     says("domain add b.test", &[]);
     says("account add bob@b.test --no-password", &[]);
-    says(
-        "account rename alice@example.test alice@b.test",
-        &["alice@b.test now gets the mail for postmaster@b.test;"],
-    );
+    says("account rename alice@example.test alice@b.test", &[]);
+    says("alias show postmaster@example.test", &["alice@b.test"]);
     says(
         "account remove alice@b.test --yes",
-        &["bob@b.test now gets the mail for", "postmaster@b.test"],
+        &["no account gets the mail for", "postmaster@b.test"],
     );
+    send(node, "abuse@b.test");
+    until("the deferral", || {
+        check(node, "queue list --json", 0, &["has no recipient"])
+    });
 }
 
 #[test]

@@ -556,7 +556,7 @@ fn restore_finds_a_renamed_account_and_recreates_its_aliases() {
             node.done(&["domain", "list"]).contains(USER),
         )
     };
-    assert_eq!(routes(), (2, true));
+    assert_eq!(routes(), (3, true));
     node.done(&["backup", "key", &key]);
     node.done(&["backup", "create", "--to", &backup, "--recipient", &key]);
     let list = node
@@ -619,7 +619,7 @@ fn restore_finds_a_renamed_account_and_recreates_its_aliases() {
     // The account returns with all that led to it. Mail that she files afterwards is not restored again.
     assert_eq!(routes(), (0, false));
     restore(&["account", USER]);
-    assert_eq!(routes(), (2, true));
+    assert_eq!(routes(), (3, true));
     let mut imap = login(node);
     imap.tagged("i", "SELECT INBOX");
     assert!(imap.tagged("j", "MOVE 1:2 Sent").contains("j OK"));

@@ -4,8 +4,11 @@
 //! The site owns the record, so that the record does not keep its domain from becoming an alias
 //! domain. [`SiteDomain::record`] must therefore run before each change to the list of domains.
 
+use std::collections::HashSet;
+
 use mailrook_meta::{
-    MetaRefusal, PolicyChange, PolicyKey, PolicyKind, PolicySubject, meta_list, meta_query,
+    MetaRefusal, PolicyChange, PolicyKey, PolicyKind, PolicySelection, PolicySubject, meta_list,
+    meta_query,
 };
 use mailrook_types::{Address, Domain, LocalPart};
 use serde::{Deserialize, Serialize};
@@ -104,6 +107,22 @@ impl SiteDomain {
             domain: self.domain.clone(),
         }
     }
+}
+
+/// Lists the `postmaster` aliases that the directory has created itself, in lower case. An account
+/// or alias of that name replaces them.
+pub async fn default_aliases(
+    directory: &dyn AccountDirectory,
+) -> Result<HashSet<Address>, StoreError> {
+    let (kind, mut found) = (PolicyKind::DEFAULT_ALIAS, HashSet::new());
+    if directory.setting(&kind.version_setting()).await?.is_some() {
+        for record in policies::records(directory, PolicySelection::Kind(kind)).await? {
+            if let PolicySubject::Alias(address) = record.key.owner {
+                found.insert(address.to_lowercase());
+            }
+        }
+    }
+    Ok(found)
 }
 
 fn key() -> PolicyKey {

@@ -190,7 +190,8 @@ fn senders(tables: Tables<'_>, record: &AccountRecord) -> Result<Vec<Address>, K
             if seen.len() >= SENDERS_MAX || !seen.insert(key::folded(&alias)) {
                 continue;
             }
-            if is_own_alias(tables, &alias, record.id)? {
+            // Nobody has granted the right to send as a default alias.
+            if !tables.is_default_alias(&alias)? && is_own_alias(tables, &alias, record.id)? {
                 senders.push(alias);
             }
         }
@@ -208,6 +209,7 @@ fn account_aliases(
     let mut found = AccountAliases::default();
     for alias in tables.groups_of(record.address)? {
         match is_own_alias(tables, &alias, id)? {
+            true if tables.is_default_alias(&alias)? => {}
             true => found.own.push(alias),
             false => found.groups.push(alias),
         }

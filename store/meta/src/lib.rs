@@ -71,7 +71,7 @@ pub use query::{
     RecipientResolution,
 };
 pub use reply::{MetaRefusal, MetaReply};
-pub use resolve::{SETTING_ABUSE, SETTING_POSTMASTER, with_subaddress};
+pub use resolve::{SETTING_ABUSE, SETTING_POSTMASTER, SETTING_POSTMASTER_CURSOR, with_subaddress};
 pub use restored_cluster::{SETTING_RESTORED_IN_PARTS, forget_machines};
 pub use revocations::{REVOCATIONS_KEPT, Revocations};
 pub use second_factor::{SecondFactor, TotpKey};

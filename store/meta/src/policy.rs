@@ -1,9 +1,9 @@
 //! Policy records: rules, grants, limits and similar settings for the site, a domain, an account or
 //! an alias.
 //!
-//! Values are opaque to this crate, except those that it needs to enforce a domain's limits. The
-//! directory maintains referential integrity: a record is deleted together with its owner or its
-//! target, and is updated when either is renamed.
+//! Values are opaque to this crate, except those that it needs to enforce a domain's limits or to
+//! find the site domain. The directory maintains referential integrity: a record is deleted together
+//! with its owner or its target, and is updated when either is renamed.
 
 use mailrook_types::{AccountId, Address, Domain, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -73,6 +73,10 @@ impl PolicyKind {
     pub const SITE_POSTMASTER: PolicyKind = PolicyKind(23);
     /// IMAP namespaces, and the owner of the public folders.
     pub const NAMESPACES: PolicyKind = PolicyKind(24);
+    /// Mark of a `postmaster` alias that the directory has created, and that any choice replaces.
+    pub const DEFAULT_ALIAS: PolicyKind = PolicyKind(30);
+    /// Restriction on the senders of an LDAP group, from a group that is nested in it.
+    pub const NESTED_SENDERS: PolicyKind = PolicyKind(31);
 
     /// Name of the setting that changes whenever a record of this kind does. It is unset before
     /// the first record.

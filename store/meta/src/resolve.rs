@@ -5,9 +5,10 @@
 //! `user+mailbox`, with any of the site's recipient delimiters; the
 //! domain's back end; `postmaster` and `abuse`, which exist in every domain (RFC 5321 §4.5.1,
 //! RFC 2142); the domain's catch-all. Mail for a `postmaster` that is neither account nor alias
-//! goes to the address in the setting [`SETTING_POSTMASTER`], else to the domain's oldest account,
-//! else to the cluster's oldest account. `abuse` has a setting of its own, and otherwise goes to
-//! `postmaster`.
+//! goes to the address in the setting [`SETTING_POSTMASTER`], else to the site's postmaster. If that
+//! has no recipient, it resolves to itself as if it were remote, so that its mail waits in the queue.
+//! Below [`Feature::PostmasterAliases`], the oldest account of the domain or of the cluster gets the
+//! mail instead. `abuse` has a setting of its own, and otherwise goes to `postmaster`.
 //!
 //! Each address is visited once, so that loops of aliases and catch-alls end, and after [`VISITED_MAX`] addresses the
 //! resolution fails.
@@ -15,18 +16,21 @@
 use std::collections::{HashSet, VecDeque};
 
 use mailrook_kv::KvError;
-use mailrook_types::{AccountId, Address, LocalPart, MailboxName};
+use mailrook_types::{AccountId, Address, Feature, LocalPart, MailboxName};
 
 use crate::{
     AccountHome, AccountRecord, AliasRecord, DomainRecord, ExternalRecipient, LocalRecipient,
     RecipientResolution, key,
-    tables::{Tables, in_domain},
+    tables::{Tables, in_domain, postmaster_of},
 };
 
 /// Setting with the recipient for every `postmaster` that is neither account nor alias.
 pub const SETTING_POSTMASTER: &str = "postmaster";
 /// Setting with the recipient for every `abuse` that is neither account nor alias.
 pub const SETTING_ABUSE: &str = "abuse";
+/// Setting that exists while the upgrade to [`Feature::PostmasterAliases`] has domains left. Each
+/// further command that raises the level to that feature's continues it.
+pub const SETTING_POSTMASTER_CURSOR: &str = "postmaster-cursor";
 
 /// Maximum number of addresses that one address expands to. An alias may use a tenth of this limit
 /// when it is stored ([`ALIAS_EXPANSION_MAX`](crate::ALIAS_EXPANSION_MAX)), which leaves the rest
@@ -47,6 +51,8 @@ enum AddressMeaning {
     Fallback(Address),
     /// Unknown user of a domain with this back end.
     Backend(String),
+    /// The site's postmaster, which has no recipient.
+    Vacant(Address),
     Unknown,
 }
 
@@ -162,7 +168,40 @@ fn expand_for_delivery(
     }
     // The account in the setting may be gone.
     rules.settings = false;
-    expand(tables, from, rules)
+    let found = expand(tables, from, rules)?;
+    match postmaster_fallback(tables)? {
+        Some(site) if found.is_empty() => expand_past_dead_alias(tables, address, site, rules),
+        _ => Ok(found),
+    }
+}
+
+/// Finds recipients for a `postmaster` or `abuse` whose alias is empty, dangling or in a loop.
+fn expand_past_dead_alias(
+    tables: Tables<'_>,
+    address: &Address,
+    site: Address,
+    rules: FallbackRules,
+) -> Result<ExpandedAddresses, ExpansionError> {
+    // The dead alias stays the outermost one, and its restriction applies.
+    let with = |next: Address| expand(tables, &[address.clone(), next], rules);
+    let mut found = with(postmaster_of(&address.domain))?;
+    if found.is_empty() {
+        found = with(site.clone())?;
+    }
+    if found.is_empty() {
+        found.elsewhere.push(site);
+    }
+    Ok(found)
+}
+
+/// Returns the site's postmaster; `None` below the feature level, and before the first account.
+fn postmaster_fallback(tables: Tables<'_>) -> Result<Option<Address>, KvError> {
+    if !tables.has_feature(Feature::PostmasterAliases)? || tables.counter(key::NEXT_ACCOUNT)? == 0 {
+        return Ok(None);
+    }
+    Ok(tables
+        .site_domain()?
+        .map(|site| postmaster_of(&site.domain)))
 }
 
 impl ExpandedAddresses {
@@ -294,6 +333,10 @@ fn expand_until(
                 });
                 continue;
             }
+            AddressMeaning::Vacant(postmaster) => {
+                found.elsewhere.push(postmaster);
+                continue;
+            }
             AddressMeaning::Unknown => continue,
         };
         found.depth = found.depth.max(depth + 1);
@@ -419,20 +462,22 @@ fn reserved_meaning(
         return Ok(AddressMeaning::Fallback(target));
     }
     if setting == SETTING_ABUSE {
-        let local =
-            LocalPart::parse(SETTING_POSTMASTER).map_err(|e| KvError::Engine(e.to_string()))?;
-        return Ok(AddressMeaning::Fallback(Address {
-            local,
-            domain: address.domain.clone(),
-        }));
+        return Ok(AddressMeaning::Fallback(postmaster_of(&address.domain)));
     }
-    let mut candidates = Vec::new();
-    for name in [&domain.domain].into_iter().chain(&domain.renaming_from) {
-        candidates.extend(tables.oldest_account(Some(name))?);
-    }
-    let oldest = match candidates.into_iter().min_by_key(|record| record.id.0) {
-        Some(record) => Some(record),
-        None => tables.oldest_account(None)?,
+    let site = postmaster_fallback(tables)?;
+    let is_pending = (tables.postmaster_cursor()?)
+        .is_some_and(|last| key::domain(&last) < key::domain(&domain.domain));
+    let own = match site.is_none() || is_pending {
+        true => tables.oldest_account_in(domain)?,
+        false => None,
+    };
+    let oldest = match (own, site) {
+        (Some(record), _) => Some(record),
+        (None, None) => tables.oldest_account()?,
+        (None, Some(site)) if site.domain == domain.domain => {
+            return Ok(AddressMeaning::Vacant(site));
+        }
+        (None, Some(site)) => return Ok(AddressMeaning::Fallback(site)),
     };
     Ok(oldest.map_or(AddressMeaning::Unknown, |record| {
         AddressMeaning::Account(Box::new(record), None)

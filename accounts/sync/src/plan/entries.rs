@@ -33,8 +33,6 @@ pub(super) struct Entry<'a> {
     /// True if an account that the sync has disabled must not be enabled: the server may miss
     /// disabled users, or the guard holds that back.
     pub(super) stays_disabled: bool,
-    /// True if the guard holds back the removal of the group's sender restriction.
-    pub(super) keeps_senders: bool,
     /// True if the guard holds back the change of the user's login names.
     pub(super) keeps_logins: bool,
     /// True if the guard holds back all changes of the entry.
@@ -49,6 +47,8 @@ pub(super) struct Entry<'a> {
     pub(super) members: Expansion<'a>,
     /// Senders of a group; `None` if its entry does not restrict them.
     pub(super) senders: Option<Permitted<'a>>,
+    /// The same senders for the groups that contain this one, even if it has no address.
+    pub(super) nested_senders: Option<Permitted<'a>>,
     pub(super) account: Option<&'a Account>,
     /// Other accounts that are linked to the same LDAP entry ID, such as restored copies.
     pub(super) duplicates: Vec<&'a Account>,
@@ -217,14 +217,15 @@ impl<'a> Entries<'a> {
         }
         let membership = Membership::new(self.state, snapshot, &added, &self.by_id);
         for (at, group) in added {
+            let senders = group.senders.as_ref();
+            self.all[at].nested_senders = senders.map(|of| self.permitted(&membership, None, of));
             let main = (group.address.clone()).or_else(|| address_for(group, group_domain?));
             if !self.set_addresses(at, main.as_ref(), &group.aliases) {
                 self.skipped += 1;
                 continue;
             }
             let members = membership.expand(&self.all, vec![at]);
-            let senders = group.senders.as_ref();
-            let senders = senders.map(|senders| self.permitted(&membership, at, senders));
+            let senders = senders.map(|senders| self.permitted(&membership, Some(at), senders));
             let entry = &mut self.all[at];
             // An alias without targets would make `postmaster` reject mail (RFC 5321 §4.5.1).
             if members.users.is_empty() && members.remote.is_empty() {
@@ -243,7 +244,7 @@ impl<'a> Entries<'a> {
     fn permitted(
         &self,
         membership: &Membership<'a>,
-        group: usize,
+        group: Option<usize>,
         senders: &Senders,
     ) -> Permitted<'a> {
         let ids = match senders {
@@ -252,7 +253,7 @@ impl<'a> Entries<'a> {
         };
         let known = ids.iter().filter_map(|id| self.by_id.get(id.0.as_str()));
         let (itself, others): (Vec<usize>, Vec<usize>) =
-            known.copied().partition(|at| *at == group);
+            known.copied().partition(|at| Some(*at) == group);
         Permitted {
             local: *senders == Senders::Authenticated,
             members: !itself.is_empty(),

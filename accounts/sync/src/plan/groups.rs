@@ -71,6 +71,7 @@ impl Planner<'_> {
         let changes_senders = step.edits.len() > edit_count
             || !step.new_senders.is_empty()
             || has_senders != stored.is_some_and(|link| link.value.has_senders);
+        let changes_nested = self.update_nested_senders(at, main, &mut step);
         let link = Link {
             name: Some(clean_name(&group.name)),
             is_group: true,
@@ -88,12 +89,17 @@ impl Planner<'_> {
                 false => "; open to all senders",
             };
         }
+        if changes_nested {
+            detail += "; restrictions of nested groups changed";
+        }
         let differs = joined + left > 0;
         match (entry.list, stored) {
             (None, _) => step.note(ChangeKind::GroupAdded, main, detail),
             (_, None) => step.note(ChangeKind::GroupAdopted, main, detail),
             _ if differs && members.len() == 0 => step.note(ChangeKind::GroupEmptied, main, detail),
-            _ if differs || changes_senders => step.note(ChangeKind::GroupUpdated, main, detail),
+            _ if differs || changes_senders || changes_nested => {
+                step.note(ChangeKind::GroupUpdated, main, detail)
+            }
             (_, Some(of)) if of.value != link => step.note(ChangeKind::GroupUpdated, main, "name"),
             _ => {}
         }

@@ -32,8 +32,6 @@ pub(super) struct Harm {
     readdressed: HashSet<String>,
     /// IDs of the entries whose accounts would be enabled.
     enabled: HashSet<String>,
-    /// Entry IDs of the groups that would lose their sender restriction.
-    opened: HashSet<String>,
     /// True if too many users would lose a login name.
     has_lost_logins: bool,
 }
@@ -131,7 +129,6 @@ impl Harm {
         let restrictions = lost_restrictions(entries);
         if restrictions.are_many(percent_max) || restrictions.exceed(majority) {
             harm.note("remove", &restrictions, "sender restrictions");
-            harm.opened.extend(restrictions.ids());
         }
         let logins = lost_logins(entries);
         if state.has_extended_sync && logins.are_many(percent_max) {
@@ -161,7 +158,6 @@ impl Harm {
             let is_gone = entry.present().is_some() && entry.has_vanished() && !entry.is_listed();
             entry.is_held = self.has_vanished_users && is_gone || self.emptied.contains(entry.id);
             entry.stays_disabled |= self.enabled.contains(entry.id);
-            entry.keeps_senders = self.opened.contains(entry.id);
             entry.keeps_logins = self.has_lost_logins;
             if entry.is_held || self.readdressed.contains(entry.id) {
                 entry.wanted = entry.present().cloned();

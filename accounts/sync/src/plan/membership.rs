@@ -17,6 +17,8 @@ pub(super) struct Expansion<'a> {
     pub(super) remote: Vec<&'a Address>,
     /// DNs or login names of all other members.
     pub(super) missing: Vec<&'a str>,
+    /// Indexes of the groups that were expanded.
+    pub(super) groups: Vec<usize>,
 }
 
 impl Expansion<'_> {
@@ -66,6 +68,7 @@ impl<'a> Membership<'a> {
             let entry = &entries[at];
             match (self.groups.get(&at), self.contacts.get(&at)) {
                 (Some((group, members)), _) => {
+                    found.groups.push(at);
                     waiting.extend(members.iter().filter(|member| seen.insert(**member)));
                     (found.missing).extend(group.missing_members.iter().map(String::as_str));
                 }

@@ -4,8 +4,8 @@
 
 use mailrook_rules::{AliasSenders, MailboxPattern};
 use mailrook_store_api::{
-    meta::{DirectoryEdit, PolicyKey, PolicySubject},
-    policies::{self, Policy},
+    meta::{DirectoryEdit, PolicyChange, PolicyKey, PolicySubject},
+    policies::Policy,
 };
 use mailrook_types::{AccountId, Address, Feature, FeatureDisabled};
 
@@ -27,9 +27,29 @@ pub(super) struct Permitted<'a> {
 }
 
 /// Builds the edit that permits an account to send to a restricted group.
-pub(crate) fn permit_sender(group: &Address, account: AccountId) -> DirectoryEdit {
-    let key = key(group, Some(PolicySubject::Account(account)));
-    DirectoryEdit::ChangePolicy(policies::put(key, &AliasSenders::default()))
+pub(crate) fn permit_sender(restriction: &PolicyKey, account: AccountId) -> DirectoryEdit {
+    let target = Some(PolicySubject::Account(account));
+    record_edit(restriction, target, Some(encode(&AliasSenders::default())))
+}
+
+/// Builds the edit that stores or deletes one record of a restriction.
+pub(super) fn record_edit(
+    restriction: &PolicyKey,
+    target: Option<PolicySubject>,
+    value: Option<Vec<u8>>,
+) -> DirectoryEdit {
+    DirectoryEdit::ChangePolicy(PolicyChange {
+        key: PolicyKey {
+            target,
+            ..restriction.clone()
+        },
+        version_before: None,
+        value,
+    })
+}
+
+pub(super) fn encode(senders: &AliasSenders) -> Vec<u8> {
+    serde_json::to_vec(senders).expect("a restriction has only string keys")
 }
 
 impl Planner<'_> {
@@ -47,9 +67,12 @@ impl Planner<'_> {
         let restrictions = &self.state.restrictions;
         let stored = (entry.list).and_then(|list| restrictions.get(&list.address.to_lowercase()));
         let stored = stored.unwrap_or(&none);
+        if was_from_ldap && self.keeps_restriction(entry, stored) {
+            return true;
+        }
+        let key = PolicyKey::of(AliasSenders::KIND, PolicySubject::Alias(main.clone()));
         let wanted = match &entry.senders {
-            None if entry.keeps_senders => return true,
-            None if was_from_ldap => Vec::new(),
+            None if was_from_ldap => Restriction::new(),
             None => return false,
             Some(_) if !self.state.has_extended_sync => {
                 let text = format!(
@@ -59,23 +82,56 @@ impl Planner<'_> {
                 self.plan.problems.push(Problem::new(entry.dn, text));
                 return false;
             }
-            Some(permitted) => self.sender_records(entry, permitted, stored, main, step),
+            Some(permitted) => self.sender_records(entry, permitted, stored, &key, step),
         };
-        let mut obsolete = stored.clone();
-        for (target, value) in wanted {
-            let before = obsolete.remove(&target);
-            let change = policies::put(key(main, target), &value);
-            if change.value != before {
-                step.edits.push(DirectoryEdit::ChangePolicy(change));
-            }
-        }
-        for target in obsolete.into_keys() {
-            if !self.is_held_sender(target.as_ref()) || entry.senders.is_none() {
-                let change = policies::delete(key(main, target));
-                step.edits.push(DirectoryEdit::ChangePolicy(change));
-            }
-        }
+        self.replace_records(&key, stored, wanted, step);
         entry.senders.is_some()
+    }
+
+    /// Reports a stored restriction from LDAP that must stay although its entry has lost it, or has
+    /// lost the names beside a `TRUE`. An attribute that may not be read looks like an absent one
+    /// (RFC 4511 §4.5.2).
+    pub(super) fn keeps_restriction(&mut self, entry: &Entry<'_>, stored: &Restriction) -> bool {
+        let Some(before) = stored.get(&None).filter(|_| !self.lifts_restrictions) else {
+            return false;
+        };
+        let was_local = serde_json::from_slice::<AliasSenders>(before).is_ok_and(|of| of.local);
+        let is_lost = (entry.nested_senders.as_ref()).is_none_or(|now| now.local && !was_local);
+        if is_lost {
+            let text = "keeps its last sender restriction, which was removed or cannot be read: check \
+                        ldap.sender_attributes and the permissions of the bind DN, and if this is \
+                        intended, run `mailrook account sync --force`";
+            self.report_once(entry, text);
+        }
+        is_lost
+    }
+
+    /// Reports a problem that each enclosing group finds again.
+    fn report_once(&mut self, entry: &Entry<'_>, text: &str) {
+        let problem = Problem::new(entry.dn, text);
+        if !self.plan.problems.contains(&problem) {
+            self.plan.problems.push(problem);
+        }
+    }
+
+    /// Adds the edits that turn the `stored` records of a restriction into the `wanted` ones.
+    pub(super) fn replace_records(
+        &self,
+        key: &PolicyKey,
+        stored: &Restriction,
+        wanted: Restriction,
+        step: &mut Step,
+    ) {
+        for target in stored.keys().filter(|of| !wanted.contains_key(*of)) {
+            if !self.is_held_sender(target.as_ref()) || !wanted.contains_key(&None) {
+                step.edits.push(record_edit(key, target.clone(), None));
+            }
+        }
+        for (target, value) in wanted {
+            if stored.get(&target) != Some(&value) {
+                step.edits.push(record_edit(key, target, Some(value)));
+            }
+        }
     }
 
     fn is_held_sender(&self, target: Option<&PolicySubject>) -> bool {
@@ -83,14 +139,14 @@ impl Planner<'_> {
     }
 
     /// Lists the records by their target, and notes in `step` the senders without an account yet.
-    fn sender_records(
+    pub(super) fn sender_records(
         &mut self,
         entry: &Entry<'_>,
         permitted: &Permitted<'_>,
         stored: &Restriction,
-        main: &Address,
+        key: &PolicyKey,
         step: &mut Step,
-    ) -> Vec<(Option<PolicySubject>, AliasSenders)> {
+    ) -> Restriction {
         let (entries, others) = (self.entries, &permitted.others);
         let count = others.users.len() + others.remote.len();
         let fits = count <= SENDERS_MAX;
@@ -100,10 +156,10 @@ impl Planner<'_> {
                 "has {count} permitted senders, and a group has at most {SENDERS_MAX}: no account \
                  is added to them"
             );
-            self.plan.problems.push(Problem::new(entry.dn, text));
+            self.report_once(entry, &text);
         } else if count == 0 && !has_held && !permitted.local && !permitted.members {
             let text = "accepts mail from nobody, because none of its permitted senders is synced";
-            self.plan.problems.push(Problem::new(entry.dn, text));
+            self.report_once(entry, text);
         }
         let remote = others.remote.iter().take(SENDERS_MAX);
         let patterns = remote.filter_map(|one| MailboxPattern::parse(&one.to_string()).ok());
@@ -112,26 +168,19 @@ impl Planner<'_> {
             members: permitted.members,
             patterns: patterns.collect(),
         };
-        let mut records = vec![(None, senders)];
+        let mut records = Restriction::from([(None, encode(&senders))]);
         for user in others.users.iter().map(|at| &entries[*at]) {
             let target = (user.account).map(|account| PolicySubject::Account(account.record.id));
             match target {
                 Some(_) if fits || stored.contains_key(&target) => {
-                    records.push((target, AliasSenders::default()));
+                    records.insert(target, encode(&AliasSenders::default()));
                 }
                 None if fits && user.wanted.is_some() => {
-                    step.new_senders.push((main.clone(), user.id.to_owned()));
+                    step.new_senders.push((key.clone(), user.id.to_owned()));
                 }
                 _ => {}
             }
         }
         records
-    }
-}
-
-fn key(group: &Address, target: Option<PolicySubject>) -> PolicyKey {
-    PolicyKey {
-        target,
-        ..PolicyKey::of(AliasSenders::KIND, PolicySubject::Alias(group.clone()))
     }
 }

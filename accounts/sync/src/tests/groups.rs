@@ -118,10 +118,12 @@ async fn an_empty_group_does_not_make_postmaster_unknown() {
     );
     grant(&rig, "postmaster").await;
     rig.sync(users(), vec![team("g", "postmaster", &[])]).await;
-    assert_eq!(
-        rig.recipients("postmaster").await,
-        [rig.account("ann").await.id]
-    );
+    let waiting = RecipientResolution::Local {
+        accounts: Vec::new(),
+        elsewhere: vec![at("postmaster")],
+        external: Vec::new(),
+    };
+    assert_eq!(rig.resolve(&at("postmaster")).await.unwrap(), waiting);
 }
 
 #[tokio::test]

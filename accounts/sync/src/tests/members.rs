@@ -203,3 +203,56 @@ async fn held_back_senders_and_members_are_not_reported_as_lost() {
     assert_eq!(rig.run(&SyncOptions::default()).await.problems, []);
     assert_eq!(permitted(&rig).await, "cid");
 }
+
+#[tokio::test]
+async fn unreadable_restriction_keeps_its_last_value() {
+    let unguarded = SyncOptions {
+        disable_percent_max: 100,
+        ..SyncOptions::default()
+    };
+    for visible in [None, Some(Senders::Authenticated)] {
+        let rig = Rig::new().await;
+        sync_senders(&rig, "all", listed(&["3"])).await;
+        rig.source
+            .update(|snapshot| snapshot.groups[0].senders = visible);
+        let report = rig.settle(&unguarded).await;
+        assert_eq!(permitted(&rig).await, "cid");
+        assert!(problems(&report)[0].contains("keeps its last sender restriction"));
+    }
+}
+
+#[tokio::test]
+async fn restriction_of_a_nested_group_applies_to_the_outer_one() {
+    let rig = Rig::new().await;
+    let users = || vec![person("1", "ann"), person("2", "bob"), person("3", "cid")];
+    let groups = |address, senders| {
+        let inner = Group {
+            senders,
+            ..team("board", address, &["2"])
+        };
+        vec![team("g", "list", &["1", "board"]), inner]
+    };
+    rig.sync(users(), groups("", listed(&["3", "board"]))).await;
+    assert_eq!(permitted(&rig).await, "bob cid");
+    rig.list(users(), groups("", None));
+    assert_eq!(rig.settle(&SyncOptions::default()).await.problem_count, 1);
+    assert_eq!(permitted(&rig).await, "bob cid");
+    rig.sync(users(), groups("board", None)).await;
+    assert_eq!(permitted(&rig).await, "ann bob cid far stranger");
+
+    let key = PolicyKey::of(PolicyKind::ALIAS_SENDERS, PolicySubject::Alias(at("board")));
+    let members = AliasSenders {
+        members: true,
+        ..AliasSenders::default()
+    };
+    rig.change(MetaCommand::ChangePolicies(vec![policies::put(
+        key, &members,
+    )]))
+    .await;
+    for address in ["board", "renamed"] {
+        rig.sync(users(), groups(address, None)).await;
+        assert_eq!(permitted(&rig).await, "bob");
+    }
+    rig.sync(users(), vec![team("g", "list", &["1"])]).await;
+    assert_eq!(permitted(&rig).await, "ann bob cid far stranger");
+}

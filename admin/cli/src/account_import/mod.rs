@@ -250,7 +250,7 @@ fn merge_targets(rows: &mut [Row]) {
 
 /// Imports each row and records its outcome. Stops if the server becomes unavailable.
 fn import(rows: &mut [Row], dry_run: bool, context: &Context) -> Result<(), CliError> {
-    let aliases = alias::all(None, context)?;
+    let aliases = alias::chosen(context)?;
     let taken: HashSet<Address> = aliases
         .iter()
         .map(|known| known.alias.to_lowercase())

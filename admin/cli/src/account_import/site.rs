@@ -10,7 +10,7 @@ use crate::{CliError, Context, alias};
 
 /// Adds everything but the accounts, and prints the report. Fails if anything was left out.
 pub(crate) fn import(site: &Site, dry_run: bool, context: &Context) -> Result<(), CliError> {
-    let mut directory = aliases::fetch_directory(&[], alias::all(None, context)?, context)?;
+    let mut directory = aliases::fetch_directory(&[], alias::chosen(context)?, context)?;
     for grant in context.send(DelegationRequest::send_as_list(None))?.grants {
         let pair = (grant.address.to_lowercase(), grant.grantee.to_lowercase());
         directory.send_as.insert(pair);

@@ -8,9 +8,9 @@ use std::collections::{HashMap, HashSet, hash_map::Entry};
 
 use mailrook_store_api::{
     DirectoryCalls,
-    meta::{RecipientResolution, SETTING_ABUSE, SETTING_POSTMASTER, meta_list},
+    meta::{RecipientResolution, SETTING_ABUSE, SETTING_POSTMASTER, meta_list, meta_query},
 };
-use mailrook_types::{AccountId, Address, Domain};
+use mailrook_types::{AccountId, Address, Domain, Feature};
 
 use super::{ScopedHandler, privileges::Privilege};
 use crate::request_handler::AdminError;
@@ -177,9 +177,16 @@ impl PathSearch<'_> {
             );
             recipients.extend(external.into_iter().map(|to| (to.address, to.account)));
         }
+        // From this level on, only a site's first account gets the mail without an alias.
+        let mailstore = &self.scoped.handler.mailstore;
+        let goes_by_age = !mailstore.has_feature(Feature::PostmasterAliases).await?
+            || directory
+                .read(meta_query::accounts(None, None, 1))
+                .await?
+                .is_empty();
         if address.local.as_str() == SETTING_ABUSE {
             hops.extend(Address::parse(&format!("postmaster@{}", address.domain)).ok());
-        } else {
+        } else if goes_by_age {
             let own = (recipients.iter()).find(|(to, _)| to.domain == address.domain);
             let oldest = (own.and_then(|(_, id)| *id), privilege);
             self.found.oldest_accounts.insert(address.domain, oldest);

@@ -1,7 +1,6 @@
 //! Plans the changes of aliases.
 //!
-//! An alias keeps a target after every step. Without one it would be deleted, along with its
-//! restriction of senders, and its mail would be rejected.
+//! An alias keeps a target after every step. Without one, its mail would be rejected.
 
 use std::collections::{HashMap, HashSet};
 

@@ -29,12 +29,15 @@ use self::planner::Planner;
 use crate::request_handler::{AdminError, AdminResult, DONE, RequestHandler};
 
 /// Kinds of policy records that a plan changes, or that can forbid a change.
-const POLICY_KINDS: [PolicyKind; 5] = [
+const POLICY_KINDS: [PolicyKind; 8] = [
     PolicyKind::RULE,
     PolicyKind::DISPLAY_NAME,
     PolicyKind::DEFAULT_QUOTA,
     PolicyKind::DOMAIN_LIMITS,
     PolicyKind::LDAP_LINK,
+    PolicyKind::DEFAULT_ALIAS,
+    PolicyKind::SITE_POSTMASTER,
+    PolicyKind::MASTER,
 ];
 
 /// Number of concurrent directory lookups; concurrent reads share a read barrier.

@@ -12,6 +12,7 @@ use mailrook_store_api::{
         SETTING_POSTMASTER, meta_command, meta_list,
     },
     policies,
+    site_domain::default_aliases,
 };
 use mailrook_types::{Address, Domain};
 
@@ -198,8 +199,12 @@ impl Planner<'_> {
     }
 
     async fn check_aliases(&mut self) -> Result<(), AdminError> {
+        let defaults = default_aliases(&*self.handler.directory).await?;
         let mut aliases = self.handler.directory.list(meta_list::aliases(None));
         while let Some(alias) = aliases.next_record().await? {
+            if alias.address.domain == *self.to && defaults.contains(&alias.address) {
+                continue;
+            }
             self.plan.aliases += u64::from(alias.address.domain == *self.from);
             self.check_address("alias", &alias.address);
             for target in alias.targets {

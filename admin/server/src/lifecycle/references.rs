@@ -11,7 +11,7 @@ use mailrook_store_api::{
     policies,
     shard::QueuedRecipient,
 };
-use mailrook_types::{Address, Domain, RecipientDelimiters};
+use mailrook_types::{Address, Domain, Feature, RecipientDelimiters};
 
 use super::forwardings::unchecked_after;
 use crate::request_handler::{AdminError, RequestHandler};
@@ -28,14 +28,24 @@ impl RequestHandler {
         addresses: &[Address],
         with_forwardings: bool,
     ) -> Result<DependentSettings, AdminError> {
-        let mut attached = Vec::new();
+        let keeps_aliases = self.mailstore.has_feature(Feature::EmptyAliases).await?;
+        let (mut attached, mut kept, mut has_account) = (Vec::new(), Vec::new(), false);
         for address in addresses {
             let subject = self.party(address).await?.subject;
-            attached.extend(self.attached_settings(subject).await?);
+            let is_alias = matches!(subject, PolicySubject::Alias(_));
+            has_account |= !is_alias;
+            let settings = self.attached_settings(subject).await?;
+            // An alias that is listed after an account only loses its last target.
+            match keeps_aliases && is_alias && has_account {
+                true => kept.extend(settings),
+                false => attached.extend(settings),
+            }
         }
         attached.sort();
         attached.dedup();
         let mut found = self.mentions(addresses, with_forwardings).await?;
+        kept.retain(|setting| !attached.contains(setting));
+        found.mentions.extend(kept);
         found.attached = attached;
         if with_forwardings {
             self.add_queued_mail(addresses, &mut found).await?;
@@ -172,6 +182,7 @@ impl RequestHandler {
         let (rules, others): (Vec<_>, Vec<_>) = keys
             .filter(|key| key.kind != PolicyKind::SENDING_HOLD)
             .filter(|key| key.kind != PolicyKind::DISABLEMENT)
+            .filter(|key| key.kind != PolicyKind::DEFAULT_ALIAS)
             .partition(|key| key.kind == PolicyKind::RULE);
         let mut found = Vec::new();
         match rules.len() {

@@ -3,10 +3,11 @@
 use std::collections::{HashMap, HashSet};
 
 use mailrook_admin_api::{AliasInfo, RuleReply};
-use mailrook_rules::{AliasSenders, MailboxPattern};
+use mailrook_rules::{AliasSenders, MailboxPattern, NestedSenders};
 use mailrook_store_api::{
     meta::{MetaRefusal, PolicyKey, PolicySubject},
     policies::{self, Policy, Stored},
+    site_domain::default_aliases,
 };
 use mailrook_types::Address;
 
@@ -32,17 +33,28 @@ impl RequestHandler {
         };
         let (directory, owner) = (&*self.directory, PolicySubject::Alias(alias.clone()));
         let mut records = policies::list(directory, Some(owner.clone())).await?;
+        let mut nested = policies::list::<NestedSenders>(directory, Some(owner.clone())).await?;
         let mut changed = false;
         if !entries.is_empty() {
             let wanted = self.parse_alias_senders(&owner, entries).await?;
             let obsolete = records.iter().filter(|old| !wanted.contains_key(&old.key));
             let mut changes: Vec<_> = obsolete.map(deletion).collect();
             changes.extend((wanted.into_iter()).map(|(key, value)| policies::put(key, &value)));
+            // No sync maintains these for an unlinked group.
+            if self.ldap_link(owner.clone()).await?.is_none() {
+                changes.extend(nested.drain(..).map(|old| policies::delete(old.key)));
+            }
             changed = !changes.is_empty() && self.change_rule_records(changes).await?;
             records = policies::list(directory, Some(owner)).await?;
         }
         let senders = self.describe_alias_senders(&records).await?;
         let warning = self.trusted_warning().filter(|_| senders.is_some());
+        let note = "the restrictions of its nested LDAP groups apply too";
+        let warning = match (warning, nested.is_empty()) {
+            (warning, true) => warning,
+            (Some(warning), false) => Some(format!("{note}; {warning}")),
+            (None, false) => Some(note.to_owned()),
+        };
         Ok(RuleReply::AliasSenders {
             alias,
             senders: senders.unwrap_or_else(|| vec![ANYONE.to_owned()]),
@@ -51,7 +63,7 @@ impl RequestHandler {
         })
     }
 
-    /// Fills in the permitted senders of each restricted alias.
+    /// Fills in the permitted senders of each restricted alias, and marks the default aliases.
     pub(crate) async fn with_alias_senders(
         &self,
         mut aliases: Vec<AliasInfo>,
@@ -61,7 +73,9 @@ impl RequestHandler {
             let of_owner = by_owner.entry(record.key.owner.clone());
             of_owner.or_default().push(record);
         }
+        let defaults = default_aliases(&*self.directory).await?;
         for info in &mut aliases {
+            info.is_default = defaults.contains(&info.alias.to_lowercase());
             if let Some(records) = by_owner.get(&PolicySubject::Alias(info.alias.clone())) {
                 info.senders = self.describe_alias_senders(records).await?;
             }

@@ -183,7 +183,7 @@ async fn alias_keeps_its_senders_when_all_targets_are_replaced() {
         apply(&server, &[alias("team", targets)]).await;
     }
     let listed = server.ask(json!({"command": "alias-list"})).await;
-    assert_eq!(listed["aliases"][0]["senders"], json!(["local"]));
+    assert_eq!(listed["aliases"][1]["senders"], json!(["local"]));
 }
 
 #[tokio::test]

@@ -94,7 +94,8 @@ async fn older_cluster_refuses_alias_domains_and_still_renames_accounts() {
     done(&server, released).await;
     assert_eq!(
         done(&server, json!({"command": "alias-list"})).await["aliases"],
-        json!([{"alias": "ann@a.test", "targets": ["anna@a.test"]}])
+        json!([{"alias": "ann@a.test", "targets": ["anna@a.test"]},
+            {"alias": "postmaster@a.test", "targets": ["anna@a.test"], "is_default": true}])
     );
 }
 

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     LocalTransport,
-    results::{refused_result, store_error_result},
+    results::{deferred_result, refused_result, store_error_result},
 };
 use crate::{DeliveryResult, is_program_account, is_system_user, resolve_system_mail_reader};
 
@@ -155,6 +155,21 @@ impl LocalTransport {
             if let Some(reader) = self.system_mail_to.clone().or_else(postmaster) {
                 resolution = resolve_system_mail_reader(directory, &reader).await;
             }
+        }
+        // The only local address that resolves as a remote one is a postmaster without a recipient.
+        if let Ok(RecipientResolution::Local {
+            accounts,
+            elsewhere,
+            external,
+        }) = &resolution
+            && let ([], [only], []) = (&accounts[..], &elsewhere[..], &external[..])
+            && only.local.as_str() == "postmaster"
+            && (directory.has_domain(&only.domain).await)
+                .map_err(|error| store_error_result(&error))?
+        {
+            // RFC 3463 §3.4: the system is incorrectly configured.
+            let reason = format!("{only} has no recipient, and needs an alias");
+            return Err(deferred_result("4.3.5", &reason));
         }
         match resolution {
             Ok(RecipientResolution::Local {

@@ -224,6 +224,31 @@ async fn a_stale_cache_bounces_nothing() {
 }
 
 #[tokio::test]
+async fn postmaster_mail_waits_for_a_recipient() {
+    let (twin, postmaster) = (twin().await, "postmaster@example.test");
+    let remove = MetaCommand::RemoveAccount(address("sender@example.test"));
+    twin.command(remove).await.unwrap();
+    let request = JobClaimRequest {
+        runner: StoreClientId(100),
+        lease_ms: 60_000,
+        limit: 1,
+        per_destination_max: 1,
+    };
+    let queued = twin.enqueue(mail(&[postmaster]), None, Some(request)).await;
+    let job = queued.unwrap().claimed.unwrap().jobs.remove(0);
+    let store = Arc::new(twin.clone());
+    let transport = LocalTransport::new(Arc::clone(&store) as _, store as _);
+    let resolved = transport.resolve(&job).await;
+    assert!(matches!(&resolved[0], Err(DeliveryResult::Deferred(_))));
+    let add = MetaCommand::AddAlias {
+        address: address(postmaster),
+        targets: vec![address("user@example.test")],
+    };
+    twin.command(add).await.unwrap();
+    assert!(transport.resolve(&job).await[0].is_ok());
+}
+
+#[tokio::test]
 async fn domains_of_ours_are_known() {
     let twin = twin().await;
     let store = Arc::new(twin.clone());

@@ -12,7 +12,7 @@ use crate::{
 
 impl CommandHandler<'_, '_> {
     pub(super) fn add_account(&mut self, new: NewAccount, home: AccountHome) -> HandlerResult {
-        let mut row = self.require_primary_domain(&new.address.domain)?;
+        let row = self.require_primary_domain(&new.address.domain)?;
         if let Some(present) = self.tables().account_by_address(&new.address)? {
             // Either a retry of the command, or a different account with the same address.
             return if is_as_asked(&present, &new) && present.home == home {
@@ -29,6 +29,7 @@ impl CommandHandler<'_, '_> {
         self.check_home(&home)?;
         let shard = self.emptiest_shard()?;
 
+        self.remove_default_alias(&new.address)?;
         self.count_home(&home, 1)?;
         let id = AccountId(self.next_number(key::NEXT_ACCOUNT)?);
         let credentials_version = 1;
@@ -59,8 +60,10 @@ impl CommandHandler<'_, '_> {
         self.put_account(&record);
         self.count_on_shard(shard, true)?;
         self.claim_from_backend(&record)?;
+        let mut row = self.require_domain(&record.address.domain)?;
         row.accounts += 1;
         self.put_domain(&row);
+        self.appoint_first_account(&record)?;
         Ok(MetaReply::Account(Box::new(record)))
     }
 
@@ -102,6 +105,7 @@ impl CommandHandler<'_, '_> {
         if key::folded(&from) != key::folded(&to) {
             self.refuse_taken(&to)?;
         }
+        self.remove_default_alias(&to)?;
         // Aliases name the account, and follow it.
         self.replace_target(&record.address, Some(&to))?;
         let suspension = PolicySubject::Domain(to.domain.clone());
@@ -217,8 +221,9 @@ impl CommandHandler<'_, '_> {
     }
 
     /// Refuses an address that is already in use. Accounts and aliases share one address namespace.
+    /// A default alias does not count: the caller removes it.
     pub(super) fn refuse_taken(&self, address: &Address) -> Result<(), HandlerError> {
-        if self.tables().is_taken(address)? {
+        if self.tables().is_taken(address)? && !self.tables().is_default_alias(address)? {
             return Err(MetaRefusal::AddressTaken(address.clone()).into());
         }
         Ok(())

@@ -4,11 +4,11 @@
 use std::collections::HashSet;
 
 use mailrook_kv::KvError;
-use mailrook_types::{Address, LocalPart};
+use mailrook_types::{Address, Feature, LocalPart};
 
 use super::{CommandHandler, HandlerError, HandlerResult, limit};
 use crate::{
-    AliasRecord, MetaRefusal, MetaReply, PolicySubject, key,
+    AliasRecord, MetaRefusal, MetaReply, PolicyKind, PolicySubject, key,
     resolve::{ExpandedAddresses, FallbackRules, expand, reaches_anyone, reserved_setting},
     tables::{Referrer, ReferrerKind, Tables, delete, put},
 };
@@ -40,6 +40,12 @@ impl CommandHandler<'_, '_> {
             address,
             targets: Vec::new(),
         });
+        let replaces_default =
+            !targets.is_empty() && self.tables().is_default_alias(&alias.address)?;
+        let replaced = match replaces_default {
+            true => std::mem::take(&mut alias.targets),
+            false => Vec::new(),
+        };
         let mut known: HashSet<_> = alias.targets.iter().map(key::folded).collect();
         let new: Vec<Address> = targets
             .into_iter()
@@ -55,6 +61,10 @@ impl CommandHandler<'_, '_> {
         }
         self.check_targets(&alias.address, &new)?;
 
+        if replaces_default {
+            self.unlink_targets(&alias.address, &replaced);
+            self.mark_default_alias(&alias.address, false)?;
+        }
         for target in &new {
             self.link_target(&alias.address, target);
         }
@@ -78,9 +88,14 @@ impl CommandHandler<'_, '_> {
         };
         let named: HashSet<_> = targets.iter().map(key::folded).collect();
         let goes = |target: &Address| targets.is_empty() || named.contains(&key::folded(target));
-        let (gone, kept) = alias.targets.into_iter().partition(goes);
+        let (gone, kept): (Vec<_>, Vec<_>) = alias.targets.into_iter().partition(goes);
         alias.targets = kept;
-        self.keep_alias(&alias, gone)?;
+        if targets.is_empty() {
+            self.unlink_targets(&alias.address, &gone);
+            self.delete_alias(&alias.address)?;
+        } else {
+            self.keep_alias(&alias, gone)?;
+        }
         Ok(MetaReply::Done)
     }
 
@@ -144,19 +159,36 @@ impl CommandHandler<'_, '_> {
         self.keep_alias(&alias, vec![from.clone()])
     }
 
-    /// Stores an alias with fewer targets, or removes it if none are left.
+    /// Stores an alias with fewer targets. If none are left, it stays only for its settings.
     fn keep_alias(&mut self, alias: &AliasRecord, gone: Vec<Address>) -> Result<(), HandlerError> {
-        let referrer = key::folded(&alias.address);
-        for target in &gone {
+        self.unlink_targets(&alias.address, &gone);
+        if alias.targets.is_empty() && !self.outlives_targets(&alias.address)? {
+            return self.delete_alias(&alias.address);
+        }
+        put(self.view, key::alias(&alias.address), alias);
+        Ok(())
+    }
+
+    /// True if the alias has a restriction or a grant, which a new alias would lack.
+    fn outlives_targets(&self, alias: &Address) -> Result<bool, KvError> {
+        let tables = self.tables();
+        let records = tables.policies_referring_to(&PolicySubject::Alias(alias.clone()))?;
+        let marks = [PolicyKind::LDAP_LINK, PolicyKind::DEFAULT_ALIAS];
+        Ok(tables.has_feature(Feature::EmptyAliases)?
+            && records.iter().any(|of| !marks.contains(&of.key.kind)))
+    }
+
+    fn unlink_targets(&mut self, alias: &Address, targets: &[Address]) {
+        let referrer = key::folded(alias);
+        for target in targets {
             delete(self.view, key::referrer(target, &referrer));
         }
-        if !alias.targets.is_empty() {
-            put(self.view, key::alias(&alias.address), alias);
-            return Ok(());
-        }
-        delete(self.view, key::alias(&alias.address));
-        self.replace_policy_subject(&PolicySubject::Alias(alias.address.clone()), None)?;
-        let mut row = self.require_domain(&alias.address.domain)?;
+    }
+
+    fn delete_alias(&mut self, address: &Address) -> Result<(), HandlerError> {
+        delete(self.view, key::alias(address));
+        self.replace_policy_subject(&PolicySubject::Alias(address.clone()), None)?;
+        let mut row = self.require_domain(&address.domain)?;
         row.aliases -= 1;
         self.put_domain(&row);
         Ok(())

@@ -7,7 +7,7 @@ use super::{CommandHandler, HandlerError, HandlerResult, invalid, limit};
 use crate::{
     AccountHome, BACKEND_BYTES_MAX, BACKEND_LOGIN_BYTES_MAX, BACKEND_NAME_BYTES_MAX, BACKENDS_MAX,
     Backend, BackendRecord, MetaRefusal, MetaReply, key,
-    tables::{delete, put},
+    tables::{delete, postmaster_of, put},
 };
 
 impl CommandHandler<'_, '_> {
@@ -100,6 +100,9 @@ impl CommandHandler<'_, '_> {
         }
         row.record.backend = backend;
         self.put_domain(&row);
+        if row.record.backend.is_some() {
+            self.remove_default_alias(&postmaster_of(&domain))?;
+        }
         Ok(MetaReply::Done)
     }
 

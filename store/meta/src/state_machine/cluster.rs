@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use mailrook_types::Feature;
+
 use super::{CommandHandler, HandlerResult};
 use crate::{ClusterSettings, MetaRefusal, MetaReply, key, reply::NAMED_MAX, tables::put};
 
@@ -23,7 +25,11 @@ impl CommandHandler<'_, '_> {
     }
 
     pub(super) fn raise_feature_level(&mut self, to: u32) -> HandlerResult {
-        if to <= self.tables().cluster_settings()?.feature_level {
+        let from = self.feature_level()?;
+        if to <= from {
+            if let Some(last) = self.tables().postmaster_cursor()? {
+                self.upgrade_postmasters(Some(&last))?;
+            }
             return Ok(MetaReply::Done);
         }
         // A cluster's first node is not registered yet, and supports the level that it asks for.
@@ -40,6 +46,9 @@ impl CommandHandler<'_, '_> {
                 nodes: unable.into_iter().take(NAMED_MAX).collect(),
             }
             .into());
+        }
+        if (from + 1..=to).contains(&Feature::PostmasterAliases.level()) {
+            self.upgrade_postmasters(None)?;
         }
         self.change_settings(|settings| settings.feature_level = to)
     }

@@ -31,6 +31,7 @@ impl CommandHandler<'_, '_> {
         self.refuse_policies_of(&alias)?;
         check_alias_count(primary.record.alias_domains.len() + 1)?;
 
+        self.remove_leftover_aliases(&mut row)?;
         row.record.alias_of = Some(primary.record.domain.clone());
         primary.record.alias_domains.push(alias);
         self.put_domain(&row);
@@ -63,7 +64,7 @@ impl CommandHandler<'_, '_> {
             Some(_) => self.require_primary_domain(domain)?,
             None => self.new_domain(domain.clone()),
         };
-        refuse_addresses(&row)?;
+        self.refuse_addresses(&row)?;
         refuse_rename_in_progress(&row.record)?;
         if row.record.catch_all.is_some()
             || row.record.backend.is_some()
@@ -130,18 +131,6 @@ impl CommandHandler<'_, '_> {
         }
         Ok(())
     }
-}
-
-pub(super) fn refuse_addresses(row: &DomainRow) -> Result<(), HandlerError> {
-    if row.accounts + row.aliases == 0 {
-        return Ok(());
-    }
-    Err(MetaRefusal::DomainInUse {
-        domain: row.record.domain.clone(),
-        accounts: row.accounts,
-        aliases: row.aliases,
-    }
-    .into())
 }
 
 pub(super) fn refuse_rename_in_progress(record: &DomainRecord) -> Result<(), HandlerError> {

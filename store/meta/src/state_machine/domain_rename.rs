@@ -90,6 +90,7 @@ impl CommandHandler<'_, '_> {
         inherited.retain(|alias| *alias != to);
         check_alias_count(new.record.alias_domains.len() + 1 + inherited.len())?;
 
+        self.remove_leftover_aliases(&mut new)?;
         for alias in &inherited {
             let mut row = self.require_domain(alias)?;
             row.record.alias_of = Some(to.clone());

@@ -1,10 +1,10 @@
 //! Commands that manage domains and their catch-alls.
 
-use mailrook_types::{Address, Domain};
+use mailrook_types::{Address, Domain, Feature};
 
-use super::{CommandHandler, HandlerResult, domain_aliases::refuse_addresses};
+use super::{CommandHandler, HandlerError, HandlerResult};
 use crate::{
-    DomainRecord, MetaRefusal, MetaReply, PolicySubject, key,
+    DomainRecord, LIST_MAX, MetaRefusal, MetaReply, PolicySubject, key,
     resolve::{FallbackRules, reaches_anyone},
     tables::{DomainRow, Referrer, ReferrerKind, delete, put},
 };
@@ -30,9 +30,10 @@ impl CommandHandler<'_, '_> {
     }
 
     pub(super) fn remove_domain(&mut self, domain: Domain) -> HandlerResult {
-        let row = self.require_domain(&domain)?;
-        refuse_addresses(&row)?;
+        let mut row = self.require_domain(&domain)?;
+        self.refuse_addresses(&row)?;
         self.check_alias_removal(&row.record)?;
+        self.remove_leftover_aliases(&mut row)?;
         self.unlink_domain_alias(&row.record)?;
         self.unlink_catch_all(&row);
         if row.record.backend.is_some() {
@@ -43,6 +44,46 @@ impl CommandHandler<'_, '_> {
         self.replace_policy_subject(&PolicySubject::Domain(domain.clone()), None)?;
         delete(self.view, key::domain(&domain));
         Ok(MetaReply::Done)
+    }
+
+    /// Refuses a domain that has accounts, or aliases other than leftovers.
+    pub(super) fn refuse_addresses(&self, row: &DomainRow) -> Result<(), HandlerError> {
+        let aliases = row
+            .aliases
+            .saturating_sub(self.leftover_aliases(row)?.len() as u64);
+        if row.accounts + aliases == 0 {
+            return Ok(());
+        }
+        Err(MetaRefusal::DomainInUse {
+            domain: row.record.domain.clone(),
+            accounts: row.accounts,
+            aliases,
+        }
+        .into())
+    }
+
+    pub(super) fn remove_leftover_aliases(
+        &mut self,
+        row: &mut DomainRow,
+    ) -> Result<(), HandlerError> {
+        for address in self.leftover_aliases(row)? {
+            self.remove_alias(address, &[])?;
+            row.aliases -= 1;
+        }
+        Ok(())
+    }
+
+    /// Lists the empty and default aliases among the first page of a domain's aliases.
+    fn leftover_aliases(&self, row: &DomainRow) -> Result<Vec<Address>, HandlerError> {
+        let (tables, mut found) = (self.tables(), Vec::new());
+        if tables.has_feature(Feature::EmptyAliases)? {
+            for alias in tables.aliases(Some(&row.record.domain), None, LIST_MAX as usize)? {
+                if alias.targets.is_empty() || tables.is_default_alias(&alias.address)? {
+                    found.push(alias.address);
+                }
+            }
+        }
+        Ok(found)
     }
 
     pub(super) fn set_catch_all(

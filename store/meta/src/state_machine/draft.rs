@@ -59,8 +59,11 @@ impl DirectoryDraft {
         Tables(&self.0.snapshot()).account_by_address(address)
     }
 
-    /// Looks up an alias.
+    /// Looks up an alias. A default alias counts as absent, because any declaration replaces it.
     pub fn alias(&self, address: &Address) -> Result<Option<AliasRecord>, KvError> {
+        if Tables(&self.0.snapshot()).is_default_alias(address)? {
+            return Ok(None);
+        }
         Tables(&self.0.snapshot()).alias(address)
     }
 

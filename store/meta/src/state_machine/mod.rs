@@ -19,6 +19,7 @@ mod nodes;
 mod operations;
 mod placement;
 mod policies;
+mod postmaster;
 mod revocations;
 mod rewind_time;
 mod second_factor;
@@ -197,7 +198,10 @@ impl CommandHandler<'_, '_> {
                 verifier,
             } => self.renew_credential(account, &name, version_before, verifier),
             MetaCommand::AddAlias { address, targets } => self.add_alias(address, targets),
-            MetaCommand::RemoveAlias { address, targets } => self.remove_alias(address, &targets),
+            MetaCommand::RemoveAlias { address, targets } => {
+                self.refuse_site_default(&address)?;
+                self.remove_alias(address, &targets)
+            }
             MetaCommand::PutSetting { name, value } => self.put_setting(&name, value),
             MetaCommand::CompareAndPutSetting {
                 name,

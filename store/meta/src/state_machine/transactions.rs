@@ -160,6 +160,7 @@ impl CommandHandler<'_, '_> {
 
     fn rename_alias(&mut self, from: &Address, to: Address) -> HandlerResult {
         let alias = self.known_alias(from)?;
+        self.remove_default_alias(&to)?;
         let is_from = |target: &Address| key::folded(target) == key::folded(from);
         let successor = match self.tables().alias(&to)? {
             Some(present) if present.targets.iter().map(is_from).eq([true]) => present,
@@ -181,6 +182,7 @@ impl CommandHandler<'_, '_> {
 
     /// Counts a new alias, which the caller stores.
     fn new_alias(&mut self, address: Address) -> Result<AliasRecord, HandlerError> {
+        self.remove_default_alias(&address)?;
         let mut row = self.require_primary_domain(&address.domain)?;
         self.refuse_taken(&address)?;
         row.aliases += 1;

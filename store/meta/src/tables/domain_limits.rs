@@ -82,7 +82,7 @@ impl Tables<'_> {
     }
 
     /// Decodes an owner's record. A malformed value sets nothing, as it must not stop the log.
-    fn policy_value<T: DeserializeOwned + Default>(
+    pub(super) fn policy_value<T: DeserializeOwned + Default>(
         &self,
         kind: PolicyKind,
         owner: PolicySubject,

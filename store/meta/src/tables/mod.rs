@@ -5,6 +5,7 @@ mod delegation;
 mod domain_aliases;
 mod domain_limits;
 mod policies;
+mod postmaster;
 mod subaddresses;
 
 use std::ops::ControlFlow;
@@ -38,6 +39,7 @@ pub(crate) struct DomainRow {
 pub(crate) use cluster::{JoinTokenRow, NodeRow};
 pub(crate) use domain_aliases::in_domain;
 pub(crate) use domain_limits::QuotaTotals;
+pub(crate) use postmaster::{default_alias_key, postmaster_of};
 
 /// Cached replies of an operation sequence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -201,18 +203,9 @@ impl Tables<'_> {
         Ok(accounts)
     }
 
-    /// Oldest account of a domain, or of all domains.
-    pub(crate) fn oldest_account(
-        &self,
-        domain: Option<&Domain>,
-    ) -> Result<Option<AccountRecord>, KvError> {
-        match domain {
-            Some(domain) => {
-                let ids: Vec<AccountId> = self.list(&key::accounts_by_age(domain), &[], 1)?;
-                ids.first().map(|id| self.known_account(*id)).transpose()
-            }
-            None => Ok(self.list(&key::all_accounts(), &[], 1)?.pop()),
-        }
+    /// Oldest account of all domains.
+    pub(crate) fn oldest_account(&self) -> Result<Option<AccountRecord>, KvError> {
+        Ok(self.list(&key::all_accounts(), &[], 1)?.pop())
     }
 
     pub(crate) fn second_factor(

@@ -6,6 +6,7 @@ mod backends;
 mod domain_aliases;
 mod domain_limits;
 mod policies;
+mod postmaster;
 mod transactions;
 
 use mailrook_kv::{KvStore, MemoryStore, ReadView, StateMachine, WriteOverlay};

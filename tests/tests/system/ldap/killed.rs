@@ -56,7 +56,10 @@ fn ldap_sync_of_a_killed_node_is_completed_by_another_node() {
 
     assert_eq!(site.enabled().len(), USERS);
     assert_eq!(site.accounts().len(), USERS + 1);
-    assert_eq!(site.json(0, "alias list").as_array().unwrap().len(), USERS);
+    assert_eq!(
+        site.json(0, "alias list").as_array().unwrap().len(),
+        USERS + 1
+    );
     assert_eq!(site.sync()["counts"], json!({}));
     for n in [0, USERS - 1] {
         site.deliver(0, &format!("alias{n}@example.test"), "hello")

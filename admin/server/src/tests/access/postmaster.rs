@@ -39,7 +39,26 @@ async fn new_customer_does_not_become_the_postmaster() {
     assert_eq!(site.postmaster_warning().await, "");
     site.run("account-add", json!({"address": "ann@acme.test"}))
         .await;
-    assert!(site.postmaster_warning().await.contains("ann@acme.test"));
+    assert!(site.postmaster_warning().await.contains("has no recipient"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn older_account_cannot_move_into_the_site_domain_below_level_15() {
+    let site = Site::without_domains();
+    site.add_domains(&["own.test", "acme.test"]).await;
+    site.postmaster(json!({"domain": "own.test"})).await;
+    site.run("account-add", json!({"address": "old@acme.test"}))
+        .await;
+    let role = grant(Role::Domain, Some(&["own.test", "acme.test"]));
+    let token = site.token(&role).await;
+    site.set_level(Feature::PostmasterAliases.level() - 1);
+    let caller = Caller { site, token };
+    let rename = json!({"from": "old@acme.test", "to": "old@own.test"});
+    caller
+        .assert_denied("account-rename", rename.clone(), "the site's")
+        .await;
+    caller.site.set_level(Feature::PostmasterAliases.level());
+    caller.get("account-rename", rename).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -97,8 +116,6 @@ async fn postmaster_follows_a_rename_but_not_a_reused_name() {
 async fn domain_role_cannot_take_the_mail_of_root_or_the_postmaster() {
     let site = Site::without_domains();
     site.add_domains(&["own.test", "acme.test"]).await;
-    site.run("account-add", json!({"address": "old@acme.test"}))
-        .await;
     let role = grant(Role::Domain, Some(&["own.test", "acme.test"]));
     let token = site.token(&role).await;
     let caller = Caller { site, token };
@@ -113,7 +130,6 @@ async fn domain_role_cannot_take_the_mail_of_root_or_the_postmaster() {
     let requests = [
         ("password-set", json!({"address": first, "name": "main", "password": "x"})),
         ("account-remove", json!({"address": first})),
-        ("account-rename", json!({"from": "old@acme.test", "to": "old@own.test"})),
         ("account-add", json!({"address": "Root@own.test"})),
         ("alias-add", json!({"address": "postmaster@own.test", "targets": [second]})),
         ("domain-catch-all", json!({"domain": "own.test", "target": second})),

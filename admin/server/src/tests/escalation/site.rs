@@ -100,6 +100,10 @@ impl Site {
         let accounts = ACCOUNTS.map(|of| json!({"address": of, "password": password}));
         site.run("account-import", json!({"accounts": accounts}))
             .await;
+        if domain == "provider.test" {
+            let body = json!({"address": "postmaster@provider.test", "targets": ["operator@provider.test"]});
+            site.run("alias-add", body).await;
+        }
         // A node publishes its masters only from this level on.
         if level >= Feature::NodeAddresses.level() {
             let node = NodeAddresses {

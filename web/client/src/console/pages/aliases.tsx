@@ -106,7 +106,7 @@ function AliasDetail({ address }: { address: string }) {
                     label="Remove"
                     needs="alias-remove"
                     danger
-                    action={() => (info.targets.length > 1 ? removeTarget(address, target) : removeAlias(address))}
+                    action={() => removeTarget(address, target, info.targets.length === 1)}
                   />
                 )}
               />
@@ -149,7 +149,7 @@ function addTargets(existing?: string): Action {
       const [address, targets] = [existing ?? newAddress(form.text("address")), form.list("targets").map(newAddress)];
       if (/^\*?@/.test(address)) throw new Error("Set a catch-all in the domain's settings.");
       return plan({
-        effect: `Delivers mail for ${address} to ${targets.join(", ")}, in addition to any current targets.`,
+        effect: `Delivers mail for ${address} to ${targets.join(", ")}, in addition to any targets added before.`,
         command: ["alias", "add", address, targets],
         run: () => call("alias-add", { address, targets }),
         after: () => navigate(["aliases", address]),
@@ -158,16 +158,19 @@ function addTargets(existing?: string): Action {
   };
 }
 
-function removeTarget(address: string, target: string): Action {
+function removeTarget(address: string, target: string, isLast: boolean): Action {
   return {
     title: "Remove a target",
     confirm: "Remove",
     danger: true,
     plan: () =>
       plan({
-        effect: `${target} no longer gets mail for ${address}, and loses the permissions of that group.`,
+        effect:
+          `${target} no longer gets mail for ${address}, and loses the permissions of that group.` +
+          (isLast ? " The alias stays only if it has a sender restriction or grants (feature level 15)." : ""),
         command: ["alias", "remove", address, target],
         run: () => call("alias-remove", { address, targets: [target] }),
+        ...(isLast && { after: () => navigate(["aliases"]) }),
       }),
   };
 }

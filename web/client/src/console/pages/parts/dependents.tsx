@@ -50,7 +50,7 @@ export async function previewRemoval(address: string, kind: "account" | "alias")
         items={shared}
       />
       <TitledList
-        title={`Aliases that have no other target, and ${isAccount ? "are removed too" : "will reject all mail"}`}
+        title={`Aliases that have no other target, and ${isAccount ? "are left empty for their settings, or removed too" : "will reject all mail"}`}
         items={sole}
       />
       <TitledList title="Domains whose catch-all stops working" items={catchAlls} />
