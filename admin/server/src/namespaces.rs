@@ -4,11 +4,12 @@ use mailrook_admin_api::{
     AdminReply, NamespaceInfo, NamespaceReply, NamespaceRequest, ScriptOwner,
 };
 use mailrook_store_api::{
+    guest_access::{RESERVED_NAME_TEXT, is_reserved_name},
     meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject},
-    namespaces::{NamespaceIndex, NamespaceLayout, NamespacePolicy},
+    namespaces::{NamespaceCache, NamespaceIndex, NamespaceLayout, NamespacePolicy},
     policies,
 };
-use mailrook_types::{Feature, MailboxName};
+use mailrook_types::{AccountId, Feature, MailboxName};
 
 use crate::request_handler::{AdminError, AdminResult, RequestHandler};
 
@@ -17,7 +18,7 @@ impl RequestHandler {
         self.mailstore.require(Feature::Namespaces).await??;
         let (changed, scope) = match request {
             NamespaceRequest::Set(setting) => {
-                let layout = parse_layout(&setting).map_err(AdminError::Invalid)?;
+                let layout = parse_namespace_layout(&setting).map_err(AdminError::Invalid)?;
                 let scope = self.namespace_scope(setting.scope).await?;
                 let mut key = PolicyKey::of(PolicyKind::NAMESPACES, scope.clone());
                 let mut puts = vec![policies::put(key.clone(), &NamespacePolicy::Layout(layout))];
@@ -44,6 +45,22 @@ impl RequestHandler {
         Ok(AdminReply::Namespace { namespace_reply })
     }
 
+    /// Refuses a name for a new mailbox that the account's IMAP clients could not use.
+    pub(crate) async fn check_new_mailbox(
+        &self,
+        account: AccountId,
+        name: &MailboxName,
+    ) -> Result<(), AdminError> {
+        if is_reserved_name(name) {
+            return Err(AdminError::Invalid(RESERVED_NAME_TEXT.to_owned()));
+        }
+        let (cache, owner) = (NamespaceCache::default(), PolicySubject::Account(account));
+        let layout = cache.layout(&*self.directory, &owner).await?;
+        layout
+            .map_or(Ok(()), |layout| layout.check_new_name(name))
+            .map_err(AdminError::Invalid)
+    }
+
     async fn namespace_scope(&self, scope: ScriptOwner) -> Result<PolicySubject, AdminError> {
         Ok(match scope {
             ScriptOwner::Site => PolicySubject::Site,
@@ -66,7 +83,13 @@ impl RequestHandler {
                 changes.push(policies::delete(record.key));
             }
         }
-        Ok(!changes.is_empty() && policies::change(directory, changes).await??.contains(&true))
+        if changes.is_empty() {
+            return Ok(false);
+        }
+        let cache = NamespaceCache::default();
+        let freeze = cache.freeze_inherited_names(directory, scope).await?;
+        policies::change(directory, vec![freeze]).await??;
+        Ok(policies::change(directory, changes).await??.contains(&true))
     }
 
     async fn list_namespaces(
@@ -101,7 +124,11 @@ impl RequestHandler {
     }
 }
 
-fn parse_layout(setting: &NamespaceInfo) -> Result<NamespaceLayout, String> {
+/// Converts a setting to a layout.
+///
+/// # Errors
+/// The separator or a prefix is invalid.
+pub fn parse_namespace_layout(setting: &NamespaceInfo) -> Result<NamespaceLayout, String> {
     let separator = match setting.separator.as_str() {
         "/" => '/',
         "." => '.',

@@ -71,6 +71,10 @@ impl AccountRestore<'_> {
         let names = CurrentNames::load(directory, self.live)?;
         let record = names.record(self.find_record(address, into, &names)?);
         let destination = self.destination(&record, into)?;
+        if let Some(folder) = self.into_folder {
+            self.server
+                .check_new_mailbox(destination.as_ref().unwrap_or(&record.address), folder)?;
+        }
         let mut report = self.run(&record, destination.as_ref())?;
         if into.is_none() {
             let routes =

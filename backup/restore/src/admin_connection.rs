@@ -3,8 +3,11 @@
 use std::sync::OnceLock;
 
 use mailrook_admin_api::{
-    AdminCall, AdminClient, AdminClientError, AdminReply, AdminRequest, Pages,
+    AdminCall, AdminClient, AdminClientError, AdminReply, AdminRequest, NamespaceRequest, Pages,
+    ScriptOwner,
 };
+use mailrook_admin_server::parse_namespace_layout;
+use mailrook_types::{Address, MailboxName};
 use tokio::runtime::Builder;
 
 use super::error::{RestoreError, failed};
@@ -57,6 +60,33 @@ impl AdminConnection {
         let scrub = self.send(AdminRequest::status())?.scrub;
         let has_damage = scrub.is_some_and(|scrub| !scrub.damage.is_empty());
         Ok(*self.reports_damage.get_or_init(|| has_damage))
+    }
+
+    /// Refuses a name for a new mailbox of `user` that IMAP clients could not use.
+    pub(super) fn check_new_mailbox(
+        &self,
+        user: &Address,
+        name: &MailboxName,
+    ) -> Result<(), RestoreError> {
+        let settings = match self.send(NamespaceRequest::list()) {
+            // The server or its feature level has no namespaces.
+            Err(RestoreError::Refused(_)) => return Ok(()),
+            reply => reply?.namespaces,
+        };
+        let scopes = [
+            ScriptOwner::Account(user.clone()),
+            ScriptOwner::Domain(user.domain.clone()),
+            ScriptOwner::Site,
+        ];
+        let Some(setting) = scopes
+            .iter()
+            .find_map(|scope| settings.iter().find(|it| it.scope == *scope))
+        else {
+            return Ok(());
+        };
+        let checked =
+            parse_namespace_layout(setting).and_then(|layout| layout.check_new_name(name));
+        checked.map_err(|why| RestoreError::Refused(format!("cannot restore into {name}: {why}")))
     }
 
     /// Sends an encoded batch of messages.

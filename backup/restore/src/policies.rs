@@ -335,6 +335,7 @@ fn describe(kind: PolicyKind, name: &str, subjects: &[&str]) -> String {
         PolicyKind::REPORT_MAILBOX => "report mailbox",
         PolicyKind::LDAP_LINK => "LDAP link",
         PolicyKind::NAMESPACES => "namespace setting",
+        PolicyKind::SCRIPT_NAMES => "shared folder names in the scripts",
         PolicyKind::DISPLAY_NAME => "display name",
         PolicyKind::DISABLEMENT => "disabled state",
         PolicyKind::DOMAIN_LIMITS => "limits",

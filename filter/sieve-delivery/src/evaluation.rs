@@ -100,7 +100,9 @@ impl Attempt<'_> {
                         facts.set_script(script, found);
                     }
                     Need::Answer(question) => {
-                        let answer = self.answer(&question, knowledge, &mut mailboxes).await?;
+                        let answer = self
+                            .answer(chain, &question, knowledge, &mut mailboxes)
+                            .await?;
                         facts.set_answer(question, answer);
                     }
                 }
@@ -190,6 +192,7 @@ impl Attempt<'_> {
     /// been read.
     async fn answer(
         &self,
+        chain: &Chain,
         question: &Question,
         knowledge: &mut Knowledge,
         mailboxes: &mut Option<Vec<MailboxInfo>>,
@@ -207,7 +210,10 @@ impl Attempt<'_> {
             *mailboxes = Some(list.map(|list| list.mailboxes).unwrap_or_default());
         }
         let name = match name {
-            Some(name) => Some(MailboxName::parse(&self.internal_name(name).await?).ok()),
+            Some(name) => {
+                let internal = self.internal_name(name, chain, None).await?;
+                Some(internal.and_then(|name| MailboxName::parse(&name).ok()))
+            }
             None => None,
         };
         let special_use = attribute.map(|attribute| SpecialUse::parse(attribute));

@@ -270,11 +270,26 @@ impl Planner<'_> {
 
     async fn store(&mut self, action: &Action, store: &Store) -> Result<(), StoreError> {
         let mut keeps = store.keep;
-        let mailbox = match keeps {
-            true => store.mailbox.clone(),
-            false => self.attempt.internal_name(&store.mailbox).await?,
-        };
-        if let Ok(name) = MailboxName::parse(&mailbox)
+        let mut mailbox = store.mailbox.clone();
+        if !keeps {
+            let index = Some(action.chain_index);
+            let internal = self
+                .attempt
+                .internal_name(&mailbox, self.chain, index)
+                .await?;
+            match internal {
+                Some(internal) => mailbox = internal,
+                None => {
+                    self.fail(
+                        action,
+                        &format!("the mailbox {mailbox:?} does not exist any more"),
+                    );
+                    keeps = true;
+                }
+            }
+        }
+        if !keeps
+            && let Ok(name) = MailboxName::parse(&mailbox)
             && self.is_shared(&name, store).await?
         {
             if self.file_shared(action, store, name).await? {

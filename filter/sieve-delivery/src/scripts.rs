@@ -9,12 +9,12 @@ use mailrook_cache::{Cache, EvictionPolicy};
 use mailrook_sieve::{CompileErrors, CompileOptions, Script, ScriptRef, SetCompiler, compile};
 use mailrook_sieve_mail::Setting;
 use mailrook_sieve_store::{
-    AFTER, BEFORE, Forwarding, SieveError, SieveSnapshot, SieveStore, forwarding_script,
-    vacation_script,
+    AFTER, BEFORE, Forwarding, RuleFolder, SieveError, SieveSnapshot, SieveStore,
+    forwarding_script, rule_folders, vacation_script,
 };
 use mailrook_sizing::MemoryShare;
-use mailrook_store_api::StoreError;
-use mailrook_types::{AccountId, Domain};
+use mailrook_store_api::{StoreError, meta::PolicySubject};
+use mailrook_types::{AccountId, Domain, MailboxName};
 use tokio::{sync::Mutex, task::spawn_blocking};
 
 use crate::account_locks::AccountLocks;
@@ -37,6 +37,8 @@ pub(crate) struct ScriptSet {
     active: Vec<(String, Option<Setting>, Compiled)>,
     /// Setting from which an account's forwarding script was generated.
     forwarding: Forwarding,
+    /// Folders of the webmail's rules, if these run.
+    rule_folders: Vec<RuleFolder>,
 }
 
 /// Script with its place in a chain.
@@ -228,6 +230,45 @@ impl Chain {
         scripts.any(|script| Arc::ptr_eq(script, &entry.script))
     }
 
+    /// Lists the owners of the script at `index` and of those that it may include.
+    pub(crate) fn owners(
+        &self,
+        index: usize,
+        account: AccountId,
+        domain: &Domain,
+    ) -> Vec<PolicySubject> {
+        let Some(entry) = self.scripts.get(index) else {
+            return Vec::new();
+        };
+        let mut includes = Vec::from_iter(entry.script.includes());
+        let mut owners = Vec::new();
+        if entry.is_users || includes.iter().any(|script| !script.global) {
+            owners.push(PolicySubject::Account(account));
+            let own = self
+                .own
+                .iter()
+                .flat_map(|own| own.by_name.values().flatten());
+            includes.extend(own.flat_map(|script| script.includes()));
+        }
+        if !entry.is_users && !self.is_sites(index) {
+            owners.push(PolicySubject::Domain(domain.clone()));
+        }
+        if self.is_sites(index) || includes.iter().any(|script| script.global) {
+            owners.push(PolicySubject::Site);
+        }
+        owners
+    }
+
+    /// Returns the folder that the webmail's rules mean by `path`, in the script at `index`. Of a
+    /// deleted folder and its successor, that is the successor.
+    pub(crate) fn rule_folder(&self, index: usize, path: &MailboxName) -> Option<&RuleFolder> {
+        let is_users = self.scripts.get(index)?.is_users;
+        let folders = self.own.as_ref()?.rule_folders.iter();
+        folders
+            .filter(|folder| is_users && folder.path == *path)
+            .max_by_key(|folder| folder.id)
+    }
+
     /// Looks up a script for `include`.
     pub(crate) fn included(&self, script: &ScriptRef) -> Option<Compiled> {
         let set = if script.global { &self.site } else { &self.own };
@@ -317,6 +358,16 @@ impl ScriptSet {
             if sieve.active == Some(info.id) {
                 set.active.push((info.name.clone(), None, script.clone()));
             }
+            let active = set
+                .active
+                .iter()
+                .filter_map(|(.., script)| script.as_ref().ok());
+            let is_included = active
+                .flat_map(|script| script.includes())
+                .any(|it| !it.global && it.name == info.name);
+            if is_included || sieve.active == Some(info.id) {
+                set.rule_folders.extend(rule_folders(text));
+            }
             set.by_name.insert(info.name.clone(), script);
         }
         set
@@ -329,7 +380,11 @@ impl ScriptSet {
         scripts.sort_by_key(|script| Arc::as_ptr(script));
         scripts.dedup_by_key(|script| Arc::as_ptr(script));
         let bytes = scripts.iter().map(|script| script.memory_bytes());
-        ENTRY_OVERHEAD_BYTES + bytes.sum::<usize>()
+        let folders = self
+            .rule_folders
+            .iter()
+            .map(|it| size_of::<RuleFolder>() + it.path.as_str().len());
+        ENTRY_OVERHEAD_BYTES + bytes.chain(folders).sum::<usize>()
     }
 }
 

@@ -23,9 +23,11 @@ mod bindings;
 mod error;
 mod generate;
 mod includes;
+mod mailbox_names;
 mod name;
 mod redirects;
 mod restore;
+mod rule_folders;
 mod settings;
 mod shared;
 mod store;
@@ -45,6 +47,7 @@ pub use mailrook_store_api::{
     },
 };
 pub use name::{SCRIPT_NAME_BYTES_MAX, check_script_name};
+pub use rule_folders::{RuleFolder, rule_folders};
 pub use settings::{VACATION_BODY_BYTES_MAX, VACATION_SUBJECT_BYTES_MAX};
 pub use shared::{AFTER, BEFORE};
 pub use store::{SavedScript, SieveStore, StoredScript};

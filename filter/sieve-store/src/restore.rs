@@ -15,13 +15,20 @@ impl SieveStore {
         text: Vec<u8>,
     ) -> Result<(), SieveError> {
         check_script_name(name)?;
+        let saved_len = text.len();
+        let text = self.drop_stale_folder_ids(account, text).await?;
+        let is_edited = text.len() != saved_len;
         let change = SieveChange::Put {
             name: name.to_owned(),
             text: ScriptText::Inline(text),
             may_replace: false,
             scripts_max: SCRIPTS_MAX,
         };
-        self.change(account, change, None).await.map(drop)
+        match self.change(account, change, None).await {
+            // A repeated restore does not recognise the edited script by its digest.
+            Err(SieveError::AlreadyExists(_)) if is_edited => Ok(()),
+            result => result.map(drop),
+        }
     }
 
     /// Restores the forwarding settings, unless the account has ever had any. A target is bound to the

@@ -3,7 +3,10 @@
 
 use mailrook_store_api::{
     DirectoryCalls, StoreError,
-    meta::{SETTING_SHARED_SCRIPTS_VERSION, SHARED_SCRIPT_BYTES_MAX, meta_command, meta_query},
+    meta::{
+        PolicySubject, SETTING_SHARED_SCRIPTS_VERSION, SHARED_SCRIPT_BYTES_MAX, meta_command,
+        meta_query,
+    },
     shared_state::DecodeError,
 };
 use mailrook_types::{Domain, Feature};
@@ -69,6 +72,10 @@ impl SieveStore {
         let script = self.compile_unrestricted(text).await?;
         let mut warnings = self.check_includes(None, &script).await?;
         warnings.extend_from_slice(script.warnings());
+        let owner = domain
+            .cloned()
+            .map_or(PolicySubject::Site, PolicySubject::Domain);
+        warnings.extend(self.record_names(owner, text).await?);
         self.write_shared(domain, name, Some(text.to_vec())).await?;
         Ok(warnings)
     }

@@ -6,6 +6,8 @@ use mailrook_config::{MailRouteConfig, MailRouteDomain, SieveConfig};
 use mailrook_sieve::{CompileOptions, Diagnostic, Limits, Script};
 use mailrook_store_api::{
     AccountDirectory, Mailstore, MailstoreCalls, StoreError,
+    meta::PolicySubject,
+    namespaces::NamespaceCache,
     shard::{
         CommandRefusal, ScriptText, SieveChange, SieveOperation, account_operation,
         limits::SCRIPTS_BYTES_MAX, shard_query,
@@ -34,6 +36,7 @@ pub struct SieveStore {
     /// Domains that have a configured route, in lower case.
     pub(crate) routed_domains: Arc<[String]>,
     compilations: Arc<Semaphore>,
+    pub(crate) namespaces: Arc<NamespaceCache>,
 }
 
 /// Script with its text.
@@ -70,6 +73,7 @@ impl SieveStore {
             directory,
             config: Arc::new(config),
             routed_domains: Arc::new([]),
+            namespaces: Arc::default(),
             compilations: Arc::new(Semaphore::new(COMPILATIONS_MAX)),
         }
     }
@@ -213,8 +217,14 @@ impl SieveStore {
         let warnings = match text {
             Some(text) => {
                 let stored = ScriptSelection::One(script.clone());
-                self.check_script(account, text, stored, BadTarget::Refuse)
-                    .await?
+                let mut warnings = self
+                    .check_script(account, text, stored, BadTarget::Refuse)
+                    .await?;
+                warnings.extend(
+                    self.record_names(PolicySubject::Account(account), text)
+                        .await?,
+                );
+                warnings
             }
             None => Vec::new(),
         };
@@ -275,7 +285,11 @@ impl SieveStore {
             true => BadTarget::Warn,
             false => BadTarget::Refuse,
         };
-        let warnings = self.check_script(account, text, stored, bad_target).await?;
+        let mut warnings = self.check_script(account, text, stored, bad_target).await?;
+        warnings.extend(
+            self.record_names(PolicySubject::Account(account), text)
+                .await?,
+        );
         let change = SieveChange::Put {
             name: name.to_owned(),
             text: ScriptText::Inline(text.to_vec()),

@@ -9,22 +9,31 @@ use mailrook_imap_proto::{
     response::ImapResponseCode,
     writer::MailboxNaming,
 };
-use mailrook_store_api::{StoreError, namespaces::NamespaceView};
+use mailrook_store_api::{
+    StoreError, namespaces::NamespaceView, restored_accounts::current_account,
+};
 use mailrook_types::AccountId;
 
-use crate::{command_result::TaggedResponse, session::ImapSession};
+use crate::{
+    command_result::{CommandError, TaggedResponse},
+    session::ImapSession,
+};
 
-/// Namespaces of a session, as of its login.
+/// Namespaces of a session, with the layout as of its login.
 #[derive(Debug)]
-pub(crate) struct ClientNames(NamespaceView);
+pub(crate) struct ClientNames {
+    view: NamespaceView,
+    user: AccountId,
+    public_owner: Option<AccountId>,
+}
 
 impl MailboxNaming for ClientNames {
     fn separator(&self) -> char {
-        self.0.layout.separator
+        self.view.layout.separator
     }
 
     fn client_name(&self, name: &str) -> String {
-        self.0.to_client(name)
+        self.view.to_client(name)
     }
 }
 
@@ -34,16 +43,39 @@ impl ImapSession {
         let context = &self.context;
         let view = context
             .namespaces
-            .view(&*context.directory, account)
+            .view_with_owner(&*context.directory, account)
             .await?;
-        self.client_names = view.map(|view| Box::new(ClientNames(view)));
+        self.client_names = view.map(|(view, public_owner)| {
+            Box::new(ClientNames {
+                view,
+                user: account,
+                public_owner,
+            })
+        });
+        Ok(())
+    }
+
+    /// Reads the addresses of the user and of the public folders' owner again, as either may have been
+    /// renamed or removed.
+    pub(crate) async fn refresh_namespaces(&mut self) -> Result<(), StoreError> {
+        let directory = &*self.context.directory;
+        let Some(names) = self.client_names.as_deref_mut() else {
+            return Ok(());
+        };
+        if let Some(user) = directory.account_by_id(names.user).await? {
+            names.view.user = user.address;
+        }
+        if let Some(owner) = names.public_owner {
+            let owner = current_account(directory, owner).await?;
+            names.view.public_owner = owner.map(|owner| owner.address);
+        }
         Ok(())
     }
 
     /// Configured namespaces; `None` if the client uses internal names, or has not logged in.
     pub(crate) fn namespaces(&self) -> Option<&NamespaceView> {
         let names = self.account.as_ref().and(self.client_names.as_deref());
-        names.map(|names| &names.0)
+        names.map(|names| &names.view)
     }
 
     /// True if a client name is the level above all personal mailboxes, as INBOX is with the prefix
@@ -55,7 +87,19 @@ impl ImapSession {
     }
 
     /// Replaces a client name with the internal one.
-    pub(crate) fn translate_name(&self, name: &mut String) -> Result<(), TaggedResponse> {
+    pub(crate) async fn translate_name(&mut self, name: &mut String) -> Result<(), CommandError> {
+        let may_be_shared = self.namespaces().is_some_and(|view| {
+            let is_personal =
+                name.starts_with(&view.layout.personal) || name.eq_ignore_ascii_case("INBOX");
+            !is_personal || view.layout.has_shared_prefix(name)
+        });
+        if may_be_shared {
+            Box::pin(self.refresh_namespaces()).await?;
+        }
+        Ok(self.replace_name(name)?)
+    }
+
+    fn replace_name(&self, name: &mut String) -> Result<(), TaggedResponse> {
         let Some(view) = self.namespaces().filter(|_| !name.is_empty()) else {
             return Ok(());
         };
@@ -70,10 +114,10 @@ impl ImapSession {
     }
 
     /// Replaces the client names in a command with internal ones.
-    pub(crate) fn translate_command(
-        &self,
+    pub(crate) async fn translate_command(
+        &mut self,
         command: &mut ImapCommand,
-    ) -> Result<(), TaggedResponse> {
+    ) -> Result<(), CommandError> {
         // No wildcard arm, so that a new command cannot be forgotten.
         match command {
             ImapCommand::Create { mailbox, .. }
@@ -86,21 +130,26 @@ impl ImapSession {
             | ImapCommand::DeleteAcl { mailbox, .. }
             | ImapCommand::GetAcl { mailbox }
             | ImapCommand::ListRights { mailbox, .. }
-            | ImapCommand::MyRights { mailbox } => self.translate_name(mailbox)?,
+            | ImapCommand::MyRights { mailbox } => self.translate_name(mailbox).await?,
             ImapCommand::Select(select) => {
                 // RFC 9051 §6.3.2: a failed SELECT closes the selected mailbox, so it must run.
-                if self.translate_name(&mut select.mailbox).is_err() {
-                    select.mailbox.clear();
+                match self.translate_name(&mut select.mailbox).await {
+                    Ok(()) => {}
+                    Err(error @ CommandError::Store(_)) => {
+                        self.set_selected(None);
+                        return Err(error);
+                    }
+                    Err(_) => select.mailbox.clear(),
                 }
             }
             ImapCommand::Rename { from, to } => {
-                self.translate_name(from)?;
-                self.translate_name(to)?;
+                self.translate_name(from).await?;
+                self.translate_name(to).await?;
             }
-            ImapCommand::GetMetadata(get) => self.translate_name(&mut get.mailbox)?,
-            ImapCommand::SetMetadata(set) => self.translate_name(&mut set.mailbox)?,
+            ImapCommand::GetMetadata(get) => self.translate_name(&mut get.mailbox).await?,
+            ImapCommand::SetMetadata(set) => self.translate_name(&mut set.mailbox).await?,
             ImapCommand::Copy(transfer) | ImapCommand::Move(transfer) => {
-                self.translate_name(&mut transfer.mailbox)?;
+                self.translate_name(&mut transfer.mailbox).await?;
             }
             ImapCommand::Notify(Some(set)) => {
                 for group in &mut set.groups {
@@ -146,7 +195,7 @@ impl ImapSession {
         if let NotifyMailboxFilter::Subtree(names) | NotifyMailboxFilter::Mailboxes(names) = filter
         {
             // RFC 5465 §3.1: names that do not exist are ignored.
-            names.retain_mut(|name| self.translate_name(name).is_ok());
+            names.retain_mut(|name| self.replace_name(name).is_ok());
         }
     }
 }

@@ -50,7 +50,7 @@ pub(crate) async fn run(
     if session.enabled.uid_only && command.uses_sequence_numbers() {
         return Err(uid_required().into());
     }
-    session.translate_command(&mut command)?;
+    session.translate_command(&mut command).await?;
     match command {
         ImapCommand::CompressDeflate if session.profile.hides("COMPRESS=DEFLATE") => {
             Err(hidden_extension().into())

@@ -18,6 +18,7 @@ use mailrook_sasl::ChannelBindings;
 use mailrook_store_api::{
     AccountDirectory, Mailstore, SharedTables, budget::MemoryUse, meta::CredentialScope,
     namespaces::NamespaceCache, shard::limits::MAILDROP_RENEWAL_INTERVAL,
+    subscriptions::SharedSubscriptions,
 };
 use mailrook_types::AccountId;
 use parking_lot::Mutex;
@@ -199,6 +200,16 @@ impl MailAccessContext {
     /// Tables that record which accounts share mailboxes with which users.
     pub(crate) fn shared_tables(&self) -> Option<&dyn SharedTables> {
         self.shared_tables.get().map(|tables| &**tables)
+    }
+
+    /// A user's subscriptions to shared mailboxes; `None` without the shared tables.
+    pub(crate) fn shared_subscriptions(&self, user: AccountId) -> Option<SharedSubscriptions<'_>> {
+        Some(SharedSubscriptions {
+            directory: &*self.directory,
+            store: &*self.store,
+            tables: self.shared_tables()?,
+            user,
+        })
     }
 
     /// Sets the proxy for users whose mail is on an external back end.

@@ -3,7 +3,7 @@
 
 mod guest;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use mailrook_imap_proto::response::ImapResponseCode;
 pub(crate) use mailrook_store_api::guest_access::{
@@ -12,10 +12,11 @@ pub(crate) use mailrook_store_api::guest_access::{
 use mailrook_store_api::{
     Mailstore, StoreError,
     guest_access::{RESERVED_NAME_TEXT, SharedByOwner, is_reserved_name, parse_shared_name},
-    meta::AccountRecord,
+    meta::{AccountRecord, PolicySubject},
     shard::{MailboxRef, MailboxStatus, SharedMailbox},
 };
 use mailrook_types::{AccountId, MailboxId, MailboxName, Rights};
+use tokio::time::timeout;
 
 pub(crate) use self::guest::GuestAccess;
 use crate::{
@@ -34,6 +35,10 @@ pub(crate) const VISIBILITY_RIGHTS: Rights = Rights::LOOKUP
 /// Rights that are needed to remove messages with one command, as MOVE (RFC 6851 §4.4) and REPLACE
 /// do.
 pub(crate) const REMOVAL_RIGHTS: Rights = Rights::DELETE_MESSAGES.union(Rights::EXPUNGE);
+
+/// Time after which the session's own namespaces are used, so that a user's own mailboxes do not
+/// depend on the directory. A leader election takes a few hundred milliseconds.
+pub(crate) const LAYOUT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Mailbox that a command names, whether or not it exists.
 #[derive(Clone, Debug)]
@@ -154,7 +159,7 @@ pub(crate) fn no_permission() -> TaggedResponse {
 
 impl ImapSession {
     /// Resolves the name for a new or renamed mailbox. Fails if that mailbox would hide a shared
-    /// one from its owner.
+    /// one from its owner, or if the owner's clients could not use the name.
     pub(crate) async fn resolve_new_target(
         &mut self,
         name: &str,
@@ -163,6 +168,22 @@ impl ImapSession {
         if self.has_sharing && is_reserved_name(&target.name) {
             let reply = TaggedResponse::no(RESERVED_NAME_TEXT);
             return Err(reply.with_code(ImapResponseCode::Cannot).into());
+        }
+        let (context, owner) = (
+            Arc::clone(&self.context),
+            PolicySubject::Account(target.owner),
+        );
+        let read = Box::pin(context.namespaces.layout(&*context.directory, &owner));
+        let layout = match timeout(LAYOUT_TIMEOUT, read).await {
+            Ok(Ok(layout)) => layout,
+            _ => self.namespaces().map(|view| view.layout.clone()),
+        };
+        if let Some(layout) = layout
+            && let Err(text) = layout.check_new_name(&target.name)
+        {
+            return Err(TaggedResponse::no(text)
+                .with_code(ImapResponseCode::Cannot)
+                .into());
         }
         Ok(target)
     }
@@ -271,7 +292,7 @@ impl ImapSession {
     }
 
     /// Reads the user's account again, as its address may have changed since the login.
-    async fn own_record(&mut self) -> Result<Arc<AccountRecord>, CommandError> {
+    pub(crate) async fn own_record(&mut self) -> Result<Arc<AccountRecord>, CommandError> {
         let id = self.account()?.id;
         let record = self.context.directory.account_by_id(id).await?;
         let missing = || StoreError::Unavailable("account not found in the directory".to_owned());

@@ -6,7 +6,7 @@ use mailrook_admin_cluster::{UPGRADE_TICK, UpgradeTimer};
 use mailrook_admin_server::{
     AUTO_REBALANCE_TICK, AutoRebalancer, DKIM_ROTATION_TICK, FORWARDING_SWEEP_TICK,
     HOLD_REVIEW_TICK, NODE_ADDRESSES_TICK, QUOTA_SWEEP_TICK, QuotaSweeper, REPORT_COLLECTION_TICK,
-    RequestHandler, is_expiry_announced,
+    RequestHandler, SUBSCRIPTION_SWEEP_TICK, is_expiry_announced,
 };
 use mailrook_cluster::RaftRole;
 use mailrook_cluster::simulation::run_blocking;
@@ -138,6 +138,12 @@ pub(super) fn start(
         |admin| Box::pin(admin.publish_site_addresses()),
     );
     jobs.spawn_stateful(
+        "subscription-binding",
+        on_leader(SUBSCRIPTION_SWEEP_TICK),
+        admin.clone(),
+        |admin, is_done: &mut bool| Box::pin(bind_subscriptions(admin, is_done)),
+    );
+    jobs.spawn_stateful(
         "quota-sweep",
         on_leader(QUOTA_SWEEP_TICK),
         admin.clone(),
@@ -161,6 +167,21 @@ pub(super) fn start(
             },
         );
     }
+}
+
+/// Sweeps until it has succeeded once. `status` reports an unavailable shard by itself.
+async fn bind_subscriptions(
+    admin: &RequestHandler,
+    is_done: &mut bool,
+) -> Option<Result<(), StoreError>> {
+    if *is_done {
+        return None;
+    }
+    *is_done = admin.bind_subscriptions().await.is_ok();
+    if !*is_done {
+        sleep(RETRY).await;
+    }
+    is_done.then_some(Ok(()))
 }
 
 async fn check_quarantine(running: &RunningServer) -> std::io::Result<()> {

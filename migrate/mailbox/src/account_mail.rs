@@ -1,6 +1,6 @@
 //! Handle to the mail of one account, in the store or behind the admin API.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use mailrook_admin_api::AdminClient;
 use mailrook_store_api::shard::{
@@ -11,8 +11,8 @@ use mailrook_types::{
 };
 
 use crate::{
-    AddedMessages, Folder, FolderList, ForeignMessage, Grantee, MailError, OpenedFolder,
-    PipelinePosition, StoredMessage, Stores,
+    AddedMessages, Folder, FolderList, FolderShares, ForeignMessage, Grantee, MailError,
+    NamespaceLayout, OpenedFolder, PipelinePosition, StoredMessage, Stores,
     local::LocalAccount,
     request::{self, Request, Response, WireRequest, WireResponse},
 };
@@ -98,6 +98,14 @@ impl AccountMail {
         self.call(request::folders()).await
     }
 
+    /// Reads the account's IMAP namespaces; `None` without any, or if the server is too old to tell.
+    pub async fn layout(&self) -> Result<Option<NamespaceLayout>, MailError> {
+        match self.call(request::layout()).await {
+            Err(MailError::Refused(_)) => Ok(None),
+            layout => layout,
+        }
+    }
+
     /// Returns all UIDs of a folder.
     pub async fn uids(&self, folder: &Folder) -> Result<UidSet, MailError> {
         self.call(request::uids(folder.id)).await
@@ -147,6 +155,35 @@ impl AccountMail {
     /// Returns a folder's ACL, without the owner.
     pub async fn acl(&self, folder: &Folder) -> Result<Vec<(Grantee, Rights)>, MailError> {
         self.call(request::acl(folder.id)).await
+    }
+
+    /// Like [`AccountMail::acl`], but includes groups.
+    pub async fn shares(&self, folder: &Folder) -> Result<FolderShares, MailError> {
+        self.call(request::shares(folder.id)).await
+    }
+
+    /// Returns an identity for [`AccountMail::locate`]; `None` if there is no such account.
+    pub async fn identify(&self, address: &Address) -> Result<Option<String>, MailError> {
+        self.call(request::identify(address.clone())).await
+    }
+
+    /// Maps former addresses to the current, lowercase ones of the same accounts, or to `None` after
+    /// a removal. The result is empty if the identities come from another site.
+    pub async fn locate(
+        &self,
+        identities: BTreeMap<Address, String>,
+    ) -> Result<BTreeMap<Address, Option<Address>>, MailError> {
+        self.call(request::locate(identities)).await
+    }
+
+    /// Creates a folder together with its ACL. Returns false if it exists, and so keeps its rights.
+    /// [`AccountMail::set_acl`] then names the entries that were left out.
+    pub async fn recreate_folder(
+        &self,
+        name: &MailboxName,
+        acl: Vec<(Grantee, Rights)>,
+    ) -> Result<bool, MailError> {
+        self.call(request::recreate(name.clone(), acl)).await
     }
 
     /// Creates a folder and its parents if they are missing, and adopts the source's UIDVALIDITY and

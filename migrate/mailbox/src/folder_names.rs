@@ -7,6 +7,7 @@
 use std::{collections::HashSet, fmt};
 
 use mailrook_imap_proto::utf7;
+use mailrook_store_api::namespaces::NamespaceLayout;
 use mailrook_types::{MailboxName, SpecialUse};
 use unicode_normalization::UnicodeNormalization;
 
@@ -60,6 +61,8 @@ pub enum RenameReason {
     Reserved,
     /// Another folder maps to the same name.
     Collision,
+    /// IMAP clients could not use the name with the account's namespaces.
+    Namespaces,
 }
 
 impl fmt::Display for RenameReason {
@@ -69,6 +72,7 @@ impl fmt::Display for RenameReason {
             RenameReason::Normalization => "the name is not in Unicode normalization form C",
             RenameReason::Character => "a level is empty, or contains '/' or a control character",
             RenameReason::Length => "the name is too long",
+            RenameReason::Namespaces => "IMAP clients could not use the name with these namespaces",
             RenameReason::Reserved => "the name is reserved for other users' folders",
             RenameReason::Collision => "another folder maps to the same local name",
         })
@@ -88,10 +92,25 @@ pub fn split_name(name: &[u8], prefix: &[u8], delimiter: Option<u8>) -> Vec<Vec<
     }
 }
 
-/// Maps all folders of an account. The result is in the order of `folders`.
-pub fn map_folders(folders: &[ForeignFolder], encoding: NameEncoding) -> Vec<MappedFolder> {
+/// Maps all folders of an account. The result is in the order of `folders`. Names are made to fit the
+/// account's `layout`, except those of `existing` folders.
+pub fn map_folders(
+    folders: &[ForeignFolder],
+    encoding: NameEncoding,
+    layout: Option<&NamespaceLayout>,
+    existing: &[MailboxName],
+) -> Vec<MappedFolder> {
     let map = |folder: &ForeignFolder| map_name(&folder.levels, encoding);
     let mut mapped: Vec<MappedFolder> = folders.iter().map(map).collect();
+    for folder in &mut mapped {
+        if let Some(layout) = layout
+            && layout.check_new_name(&folder.name).is_err()
+            && !existing.contains(&folder.name)
+        {
+            folder.name = layout.usable_name(&folder.name);
+            folder.renamed = Some(RenameReason::Namespaces);
+        }
+    }
     // A folder that needs no renaming wins a collision.
     let mut order: Vec<usize> = (0..folders.len()).collect();
     order.sort_by_key(|at| (mapped[*at].renamed.is_some(), &folders[*at].levels));
@@ -240,7 +259,7 @@ mod tests {
     }
 
     fn map(folders: &[ForeignFolder]) -> Vec<MappedFolder> {
-        map_folders(folders, NameEncoding::ModifiedUtf7)
+        map_folders(folders, NameEncoding::ModifiedUtf7, None, &[])
     }
 
     #[test]
@@ -286,6 +305,30 @@ mod tests {
         assert_eq!(kept, [&mapped[1], &mapped[3]]);
         folders.reverse();
         assert!(map(&folders).iter().rev().eq(&mapped));
+    }
+
+    #[test]
+    fn new_names_fit_the_namespaces_and_say_so() {
+        let layout = NamespaceLayout {
+            separator: '.',
+            personal: "INBOX.".to_owned(),
+            other_users: "Shared.".to_owned(),
+            short_owners: true,
+            explicit_inbox: false,
+            public: None,
+        };
+        let dotted = |name: &str| ForeignFolder {
+            levels: vec![name.into()],
+            special_use: None,
+        };
+        let folders = [folder(b"INBOX.Inbox"), dotted("v1.2"), dotted("v1.1")];
+        let existing = [MailboxName::parse("v1.1").unwrap()];
+        let mapped = map_folders(&folders, NameEncoding::Utf8, Some(&layout), &existing);
+        let names: Vec<_> = mapped
+            .iter()
+            .map(|of| (of.name.as_str(), of.renamed.is_some()))
+            .collect();
+        assert_eq!(names, [("Inbox_", true), ("v1_2", true), ("v1.1", false)]);
     }
 
     #[test]

@@ -25,6 +25,7 @@ mod mail_request;
 mod message;
 mod pipeline;
 mod request;
+mod shares;
 #[cfg(test)]
 mod tests;
 
@@ -38,8 +39,10 @@ pub use folder_names::{
 };
 pub use local::Stores;
 pub use mail_request::{MailRequest, response_error};
+pub use mailrook_store_api::namespaces::NamespaceLayout;
 pub use mailrook_store_api::shard::{
     ForeignNumbers, MessageIndexEntry, MessageOrigin, MigrationFence, StoredUidl, UidChoice, Uidl,
 };
 pub use message::{AddOutcome, AddedMessages, ForeignMessage, StoredMessage};
 pub use pipeline::{PipelinePosition, Pipelines};
+pub use shares::FolderShares;

@@ -1,6 +1,8 @@
 //! Calls of [`AccountMail`](crate::AccountMail) as data, so that they can be sent through the admin
 //! API. Command and server may differ in version, so variants are only appended.
 
+use std::collections::BTreeMap;
+
 use mailrook_kv::wire_format;
 use mailrook_store_api::shard::{
     ForeignNumbers, MessageIndexEntry, MessageOrigin, MigrationFence, StoredUidl,
@@ -11,8 +13,8 @@ use mailrook_types::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AddedMessages, Folder, FolderList, ForeignMessage, Grantee, MailError, OpenedFolder,
-    PipelinePosition, StoredMessage,
+    AddedMessages, Folder, FolderList, FolderShares, ForeignMessage, Grantee, MailError,
+    NamespaceLayout, OpenedFolder, PipelinePosition, StoredMessage,
 };
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -38,6 +40,11 @@ pub(crate) enum Request {
     SetUidls(MailboxId, Vec<StoredUidl>),
     OpenPipeline,
     AddPipelined(PipelinePosition, Folder, Vec<ForeignMessage>),
+    Layout,
+    Shares(MailboxId),
+    Recreate(MailboxName, Vec<(Grantee, Rights)>),
+    Identify(Address),
+    Locate(BTreeMap<Address, String>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -56,6 +63,11 @@ pub(crate) enum Response {
     Added(AddedMessages),
     DroppedKeywords(Vec<Keyword>),
     Pipeline(PipelinePosition),
+    Layout(Option<NamespaceLayout>),
+    Shares(FolderShares),
+    Recreated(bool),
+    Identity(Option<String>),
+    Located(BTreeMap<Address, Option<Address>>),
 }
 
 calls! {
@@ -69,6 +81,11 @@ calls! {
     pub(crate) fn folders() -> FolderList {
         Request::Folders;
         Response::Folders(list) => list,
+    }
+
+    pub(crate) fn layout() -> Option<NamespaceLayout> {
+        Request::Layout;
+        Response::Layout(layout) => layout,
     }
 
     pub(crate) fn uids(id: MailboxId) -> UidSet {
@@ -99,6 +116,26 @@ calls! {
     pub(crate) fn acl(id: MailboxId) -> Vec<(Grantee, Rights)> {
         Request::Acl(id);
         Response::Acl(entries) => entries,
+    }
+
+    pub(crate) fn shares(id: MailboxId) -> FolderShares {
+        Request::Shares(id);
+        Response::Shares(shares) => shares,
+    }
+
+    pub(crate) fn recreate(name: MailboxName, acl: Vec<(Grantee, Rights)>) -> bool {
+        Request::Recreate(name, acl);
+        Response::Recreated(is_new) => is_new,
+    }
+
+    pub(crate) fn identify(address: Address) -> Option<String> {
+        Request::Identify(address);
+        Response::Identity(identity) => identity,
+    }
+
+    pub(crate) fn locate(identities: BTreeMap<Address, String>) -> BTreeMap<Address, Option<Address>> {
+        Request::Locate(identities);
+        Response::Located(addresses) => addresses,
     }
 
     pub(crate) fn open(
@@ -180,10 +217,21 @@ calls! {
 
 impl Request {
     pub fn is_read_only(&self) -> bool {
-        use Request::{Acl, Fence, Folders, Index, Origins, Read, Uidls, Uids};
+        use Request::{Acl, Fence, Folders, Index, Layout, Origins, Read, Uidls, Uids};
         matches!(
             self,
-            Fence | Folders | Uids(_) | Index(..) | Read(..) | Origins(..) | Uidls(..) | Acl(_)
+            Fence
+                | Folders
+                | Layout
+                | Uids(_)
+                | Index(..)
+                | Read(..)
+                | Origins(..)
+                | Uidls(..)
+                | Acl(_)
+                | Self::Shares(_)
+                | Self::Identify(_)
+                | Self::Locate(_)
         )
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use mailrook_imap_client::{ClientError, FetchedMessage, ListEntry, Namespace, Namespaces};
 use mailrook_imap_proto::utf7;
 use mailrook_migrate_mailbox::{
-    ForeignFolder, NameEncoding, foreign_name, map_folders, split_name,
+    ForeignFolder, NameEncoding, NamespaceLayout, foreign_name, map_folders, split_name,
 };
 use mailrook_store_api::guest_access::is_reserved_name;
 use mailrook_types::{MailboxName, SpecialUse};
@@ -160,10 +160,12 @@ impl Plan {
     /// Maps a name that is not among the listed folders to a local name.
     pub fn local_name(&self, source: &[u8], encoding: NameEncoding) -> MailboxName {
         let folder = ForeignFolder {
-            levels: split_name(source, self.prefix(), self.delimiter()),
+            levels: self.levels(source, self.delimiter()),
             special_use: None,
         };
-        map_folders(&[folder], encoding).remove(0).name
+        map_folders(&[folder], encoding, self.layout(), &[])
+            .remove(0)
+            .name
     }
 
     /// Returns the name that a new folder gets on the old server.
@@ -180,6 +182,27 @@ impl Plan {
     pub fn is_below(&self, name: &[u8], ancestor: &[u8]) -> bool {
         let next = name.strip_prefix(ancestor).and_then(<[u8]>::first);
         next.is_some_and(|next| Some(*next) == self.delimiter())
+    }
+
+    fn layout(&self) -> Option<&NamespaceLayout> {
+        self.naming.local.as_ref().map(|view| &view.layout)
+    }
+
+    /// Splits a personal name. With the same prefix here, the children of `INBOX.Inbox` are renamed
+    /// with their parent.
+    fn levels(&self, source: &[u8], delimiter: Option<u8>) -> Vec<Vec<u8>> {
+        let levels = split_name(source, self.prefix(), delimiter);
+        let keeps_prefix = self.layout().is_some_and(|it| {
+            it.personal.starts_with("INBOX") && it.personal.as_bytes() == self.prefix()
+        });
+        match keeps_prefix
+            && levels
+                .first()
+                .is_some_and(|it| it.eq_ignore_ascii_case(b"INBOX"))
+        {
+            true => split_name(source, b"", delimiter),
+            false => levels,
+        }
     }
 
     fn prefix(&self) -> &[u8] {
@@ -218,7 +241,7 @@ impl Plan {
                 special_use: Some(SpecialUse::Archive),
             },
             false => ForeignFolder {
-                levels: split_name(&entry.name, self.prefix(), entry.delimiter),
+                levels: self.levels(&entry.name, entry.delimiter),
                 special_use: entry
                     .attributes
                     .iter()
@@ -232,10 +255,12 @@ impl Plan {
                     .unwrap_or_else(|| foreign(entry))
             })
             .collect();
-        for (entry, mapped) in entries
-            .iter()
-            .zip(map_folders(&foreign, NameEncoding::ModifiedUtf7))
-        {
+        for (entry, mapped) in entries.iter().zip(map_folders(
+            &foreign,
+            NameEncoding::ModifiedUtf7,
+            self.layout(),
+            &[],
+        )) {
             if let Some(reason) = mapped.renamed {
                 let reason = format!("renamed to {:?}: {reason}", mapped.name.as_str());
                 report.note(folder_item(&entry.name), &reason);

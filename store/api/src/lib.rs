@@ -10,7 +10,6 @@
 //! *Architecture Invariant:* this crate depends on neither RocksDB, Raft nor the shard's state
 //! machine, so that everything above it compiles and tests quickly.
 
-mod acl_inheritance;
 mod adoption;
 mod body_read_ahead;
 mod busy_wait;
@@ -31,6 +30,7 @@ mod error;
 pub mod guest_access;
 mod job_batches;
 mod mail_queue;
+mod mailbox_recreation;
 mod mailstore;
 pub mod message_scan;
 pub mod namespaces;
@@ -49,12 +49,12 @@ pub mod site_domain;
 mod stall_observer;
 mod subaddress;
 mod subaddress_owner;
+pub mod subscriptions;
 pub mod table_ids;
 mod thread_keys;
 mod transmission_begin;
 mod uploaded_files;
 
-pub use acl_inheritance::prevent_acl_inheritance;
 pub use adoption::AdoptionRequest;
 pub use body_read_ahead::BodyReadAhead;
 pub use busy_wait::{clamp_busy_wait, with_busy_wait_limit};
@@ -69,6 +69,7 @@ pub use domain_access::RevokedDomainAccess;
 pub use error::StoreError;
 pub use job_batches::batch_jobs;
 pub use mail_queue::{EnqueueReceipt, JobReportWithDsn, MailQueue, OutgoingMessage, Transmission};
+pub use mailbox_recreation::MailboxRecreation;
 pub use mailstore::{
     AccountWatch, AppendRequest, BODY_READ_MAX, DeliveryRequest, MailboxRecipient,
     MaildropLockOutcome, Mailstore, MessageLocation, PreparedActions, RestoreRequest,

@@ -4,6 +4,8 @@
 //! `Other Users/bob@example.org/Orders`. A [`NamespaceView`] translates them to and from one user's
 //! *client names*, such as `INBOX.Lists.rust` and `Shared.bob.Orders`. It grants no access.
 
+mod script_names;
+mod usable_names;
 mod view;
 
 use std::collections::HashMap;
@@ -12,7 +14,11 @@ use mailrook_meta::{PolicyKind, PolicySubject};
 use mailrook_types::{AccountId, Address};
 use serde::{Deserialize, Serialize};
 
-pub use self::view::{NamespaceView, PUBLIC_FOLDERS};
+use self::script_names::ScriptNameIndex;
+pub use self::{
+    script_names::ScriptNames,
+    view::{NamespaceView, PUBLIC_FOLDERS},
+};
 use crate::{
     AccountDirectory, StoreError,
     policies::{Policy, PolicyCache, Stored},
@@ -95,11 +101,17 @@ impl NamespaceIndex {
 }
 
 /// Cache of the namespace records.
-pub struct NamespaceCache(PolicyCache<NamespacePolicy, NamespaceIndex>);
+pub struct NamespaceCache {
+    namespaces: PolicyCache<NamespacePolicy, NamespaceIndex>,
+    script_names: PolicyCache<ScriptNames, ScriptNameIndex>,
+}
 
 impl Default for NamespaceCache {
     fn default() -> NamespaceCache {
-        NamespaceCache(PolicyCache::new(NamespaceIndex::new))
+        NamespaceCache {
+            namespaces: PolicyCache::new(NamespaceIndex::new),
+            script_names: PolicyCache::new(script_names::index),
+        }
     }
 }
 
@@ -111,7 +123,34 @@ impl NamespaceCache {
         directory: &dyn AccountDirectory,
         account: AccountId,
     ) -> Result<Option<NamespaceView>, StoreError> {
-        let index = self.0.get(directory).await?;
+        let found = self.view_with_owner(directory, account).await?;
+        Ok(found.map(|(view, _)| view))
+    }
+
+    /// Returns the layout that applies to an account, a domain or the site.
+    pub async fn layout(
+        &self,
+        directory: &dyn AccountDirectory,
+        subject: &PolicySubject,
+    ) -> Result<Option<NamespaceLayout>, StoreError> {
+        let index = self.namespaces.get(directory).await?;
+        if index.layouts.is_empty() {
+            return Ok(None);
+        }
+        let scopes = scopes_of(directory, subject).await?;
+        Ok(scopes
+            .iter()
+            .find_map(|scope| index.layouts.get(scope))
+            .cloned())
+    }
+
+    /// Like [`NamespaceCache::view`], with the ID of the account that holds the public folders.
+    pub async fn view_with_owner(
+        &self,
+        directory: &dyn AccountDirectory,
+        account: AccountId,
+    ) -> Result<Option<(NamespaceView, Option<AccountId>)>, StoreError> {
+        let index = self.namespaces.get(directory).await?;
         if index.layouts.is_empty() {
             return Ok(None);
         }
@@ -123,15 +162,31 @@ impl NamespaceCache {
         for scope in [PolicySubject::Account(account), domain, PolicySubject::Site] {
             if let Some(layout) = index.layouts.get(&scope) {
                 let public_owner = index.public_owner(directory, &scope).await?;
-                return Ok(Some(NamespaceView {
+                let view = NamespaceView {
                     layout: layout.clone(),
                     user,
                     public_owner,
-                }));
+                };
+                return Ok(Some((view, index.public_owners.get(&scope).copied())));
             }
         }
         Ok(None)
     }
+}
+
+/// Lists the scopes whose settings apply to a subject, the narrowest first.
+async fn scopes_of(
+    directory: &dyn AccountDirectory,
+    subject: &PolicySubject,
+) -> Result<Vec<PolicySubject>, StoreError> {
+    let mut scopes = vec![subject.clone()];
+    if let PolicySubject::Account(account) = subject
+        && let Some(record) = directory.account_by_id(*account).await?
+    {
+        scopes.push(PolicySubject::Domain(record.address.domain));
+    }
+    scopes.push(PolicySubject::Site);
+    Ok(scopes)
 }
 
 #[cfg(test)]

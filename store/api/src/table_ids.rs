@@ -53,7 +53,7 @@ table_ids! {
     CERTIFICATES = SharedTableId(18);
     /// Migrations from external back ends: `migrate/service`.
     MIGRATIONS = SharedTableId(20);
-    /// Checkpoints of the accounts that are being migrated: `migrate/sync`.
+    /// Checkpoints of the accounts that are being migrated, and their grantees: `migrate/sync`.
     SYNC_CHECKPOINTS = SharedTableId(21);
     /// Events of message traces: `store/trace`.
     TRACE_SEGMENTS = SharedTableId(22);
@@ -106,6 +106,8 @@ table_ids! {
     HAM_CHECKS = SharedTableId(68);
     /// Each account's reported and rescued senders, and its correspondents: `filter/inbound`.
     SENDER_HISTORY = SharedTableId(69);
+    /// IDs of the shared mailboxes to which each account subscribes: `store/api`.
+    SHARED_SUBSCRIPTIONS = SharedTableId(82);
 }
 
 const fn ascend(ids: &[SharedTableId]) -> bool {

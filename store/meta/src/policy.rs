@@ -77,6 +77,10 @@ impl PolicyKind {
     pub const DEFAULT_ALIAS: PolicyKind = PolicyKind(30);
     /// Restriction on the senders of an LDAP group, from a group that is nested in it.
     pub const NESTED_SENDERS: PolicyKind = PolicyKind(31);
+    /// Mailbox names that mean shared mailboxes in the owner's Sieve scripts.
+    pub const SCRIPT_NAMES: PolicyKind = PolicyKind(40);
+    /// Last owner of an address that was given up.
+    pub const FORMER_OWNER: PolicyKind = PolicyKind(35);
 
     /// Name of the setting that changes whenever a record of this kind does. It is unset before
     /// the first record.

@@ -112,6 +112,9 @@ impl RequestHandler {
             into_folder: folder_name(selection.into_folder.as_deref())?,
             dry_run,
         };
+        if let Some(name) = &task.into_folder {
+            self.check_new_mailbox(record.id, name).await?;
+        }
         let job = FolderRestoreJob {
             id: format!("{:016x}", getrandom::u64().map_err(internal)?),
             node: host.node(),

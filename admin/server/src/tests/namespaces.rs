@@ -1,5 +1,8 @@
 //! Administration of IMAP namespaces.
 
+use mailrook_store_api::{meta::PolicySubject, namespaces::NamespaceCache};
+use mailrook_types::Domain;
+
 use super::*;
 
 #[tokio::test]
@@ -43,4 +46,23 @@ async fn namespaces_are_validated_and_replaced_as_a_whole() {
     let remove = json!({"command": "namespace", "operation": "remove", "scope": "a.test"});
     let removed = json!({"changed": true, "namespaces": []});
     assert_eq!(server.ask(remove).await["namespace_reply"], removed);
+}
+
+#[tokio::test]
+async fn existing_scripts_do_not_inherit_a_new_prefix() {
+    let server = start();
+    server
+        .ask(json!({"command": "domain-add", "domain": "a.test", "without_keys": true}))
+        .await;
+    let set = json!({
+        "command": "namespace", "operation": "set", "scope": "a.test", "separator": "/",
+        "other_users": "Shared/%n/",
+    });
+    assert_eq!(server.ask(set).await["namespace_reply"]["changed"], true);
+    let scope = PolicySubject::Domain(Domain::parse("a.test").unwrap());
+    let cache = NamespaceCache::default();
+    let names = cache
+        .inherited_names(&*server.handler.directory, &scope)
+        .await;
+    assert!(!names.unwrap().is_shared("Shared/bob"));
 }

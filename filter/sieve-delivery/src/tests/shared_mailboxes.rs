@@ -1,16 +1,17 @@
 //! `fileinto` and `mailboxexists` with the mailboxes of other users.
 
+use mailrook_sieve_store::ScriptRef;
 use mailrook_store_api::{
     MailstoreCalls,
     meta::{PolicyKey, PolicyKind, PolicySubject},
-    namespaces::{NamespaceLayout, NamespacePolicy},
+    namespaces::{NamespaceCache, NamespaceLayout, NamespacePolicy},
     policies,
     shard::{
         AccountOperationCall, AclGrantee, DirectFiling, LocalTarget, MailboxRef, NewMailbox,
         account_operation,
     },
 };
-use mailrook_types::{Feature, Flags, MailboxName, Rights, RightsUpdate, SystemFlags};
+use mailrook_types::{Feature, Flags, MailboxId, MailboxName, Rights, RightsUpdate, SystemFlags};
 
 use super::rig::{A, B, Rig, mail};
 
@@ -26,6 +27,57 @@ impl Rig {
         let mut sequence = store.open_operation_sequence().await.unwrap();
         let written = store.write_account(&mut sequence, account, call).await;
         written.unwrap().unwrap();
+    }
+
+    async fn create(&self, user: &str, mailbox: &str) -> MailboxId {
+        let new = NewMailbox {
+            name: name(mailbox),
+            special_use: None,
+            subscribed: false,
+        };
+        self.write(user, account_operation::create_mailbox(new))
+            .await;
+        let status = self
+            .mailstore()
+            .status(self.id(user).await, MailboxRef::Name(name(mailbox)));
+        status.await.unwrap().unwrap().id
+    }
+
+    /// Sets the site's namespaces, with a public folder `News` into which `A` may file.
+    async fn publish(&self, prefix: &str, is_by_earlier_release: bool) {
+        let news = MailboxRef::Id(self.create(B, "Public Folders/News").await);
+        let share = account_operation::set_acl(
+            news,
+            AclGrantee::Anyone,
+            RightsUpdate::Replace,
+            Rights::ALL,
+        );
+        self.write(B, share).await;
+        let layout = NamespacePolicy::Layout(NamespaceLayout {
+            separator: '.',
+            personal: "INBOX.".to_owned(),
+            other_users: "user.".to_owned(),
+            short_owners: true,
+            explicit_inbox: false,
+            public: Some(prefix.to_owned()),
+        });
+        let mut key = PolicyKey::of(PolicyKind::NAMESPACES, PolicySubject::Site);
+        let mut changes = vec![policies::put(key.clone(), &layout)];
+        if !is_by_earlier_release {
+            let cache = NamespaceCache::default();
+            changes.push(
+                cache
+                    .freeze_inherited_names(&self.cluster, &key.owner)
+                    .await
+                    .unwrap(),
+            );
+        }
+        key.target = Some(PolicySubject::Account(self.id(B).await));
+        changes.push(policies::put(key, &NamespacePolicy::PublicOwner));
+        policies::change(&self.cluster, changes)
+            .await
+            .unwrap()
+            .unwrap();
     }
 
     /// Gives `A` rights to [`SHARED`].
@@ -162,4 +214,73 @@ async fn scripts_use_configured_namespaces_and_internal_names() {
     }
     assert_eq!(rig.count(A, "INBOX").await, 0);
     assert_eq!(rig.queued_for(B).await.len(), 1);
+}
+
+#[tokio::test]
+async fn names_without_a_prefix_are_personal_and_created_usable() {
+    let rig = Rig::new().await;
+    rig.publish("", false).await;
+    rig.create(A, "INBOX/Kids").await;
+    let site = br#"require ["fileinto", "mailbox", "copy"]; fileinto :copy :create "News";"#;
+    rig.store.put_shared(None, "before", site).await.unwrap();
+    let script = r#"if not mailboxexists "News" {
+        fileinto "INBOX.Kids"; fileinto :create "Shops/a.test"; }"#;
+    rig.script(A, script).await;
+    rig.deliver(&rig.node(), &mail(1)).await;
+    for mailbox in ["News", "INBOX/Kids", "Shops/a_test"] {
+        assert_eq!(rig.count(A, mailbox).await, 1, "{mailbox}");
+    }
+    assert_eq!(rig.queued().await.len(), 0);
+}
+
+#[tokio::test]
+async fn name_keeps_the_meaning_that_it_had_when_first_saved() {
+    let script = r#"fileinto :create "Public.News";"#;
+    for (is_saved_first, is_by_earlier_release, public) in
+        [(true, false, 0), (false, false, 1), (true, true, 1)]
+    {
+        let rig = Rig::new().await;
+        if is_saved_first {
+            rig.script(A, script).await;
+        }
+        rig.publish("Public.", is_by_earlier_release).await;
+        rig.script(A, script).await;
+        rig.deliver(&rig.node(), &mail(1)).await;
+        assert_eq!(rig.queued().await.len(), public);
+        assert_eq!(rig.count(A, "Public/News").await, u64::from(public == 0));
+    }
+}
+
+#[tokio::test]
+async fn webmail_rule_follows_its_folder_but_no_successor() {
+    for is_bound in [true, false] {
+        let rig = Rig::new().await;
+        let (account, id) = (rig.id(A).await, rig.create(A, "Bills").await);
+        let id = if is_bound {
+            format!("{id}@{account}")
+        } else {
+            id.to_string()
+        };
+        let text = [
+            "# Mailrook webmail rules, format 2.",
+            &format!(
+                r#"# rule: {{"isEnabled":true,"actions":[{{"mailboxId":"{id}","path":"Bills"}}]}}"#
+            ),
+            r#"require "fileinto"; fileinto "Bills";"#,
+        ]
+        .join("\r\n");
+        let saved = rig.store.put(account, "webmail", text.as_bytes(), None);
+        let script = Some(ScriptRef::Id(saved.await.unwrap().id));
+        rig.store.activate(account, script, None).await.unwrap();
+        rig.write(
+            A,
+            account_operation::rename_mailbox(name("Bills"), name("Paid")),
+        )
+        .await;
+        if is_bound {
+            rig.create(A, "Bills").await;
+        }
+        rig.deliver(&rig.node(), &mail(1)).await;
+        assert_eq!(rig.count(A, "Paid").await, 1);
+    }
 }

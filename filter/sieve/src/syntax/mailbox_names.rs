@@ -40,6 +40,31 @@ pub fn filing_targets(source: &[u8]) -> Vec<(Vec<u8>, bool)> {
     targets
 }
 
+/// Lists the strings that may name a mailbox, as they are written. The values of variables count
+/// too. Empty for a script with a syntax error.
+pub fn written_mailboxes(source: &[u8]) -> Vec<String> {
+    let (nodes, mut starts) = (parse(source).unwrap_or_default(), Vec::new());
+    find_names(&nodes, &mut starts);
+    find_values(&nodes, &mut starts);
+    let read = |start: usize| match Lexer::new(&source[start..]).next_token() {
+        Ok((_, Token::String(name))) => String::from_utf8(name).ok(),
+        _ => None,
+    };
+    starts.into_iter().filter_map(read).collect()
+}
+
+/// Collects the offsets of the values of `set` (RFC 5229 §4).
+fn find_values(nodes: &[Node], starts: &mut Vec<usize>) {
+    for node in nodes {
+        if node.name == "set"
+            && let Some((at, Argument::String(_))) = node.arguments.last()
+        {
+            starts.push(at.offset);
+        }
+        find_values(node.block.as_deref().unwrap_or_default(), starts);
+    }
+}
+
 fn find_targets(nodes: &[Node], targets: &mut Vec<(Vec<u8>, bool)>) {
     for node in nodes {
         if node.name == "fileinto"

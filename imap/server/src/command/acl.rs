@@ -270,7 +270,10 @@ async fn resolve_identifier(
     }
     let address = match identifier.contains('@') {
         true => Address::parse(identifier),
-        false => Address::parse(&format!("{identifier}@{}", session.account()?.domain())),
+        false => {
+            let user = session.own_record().await?;
+            Address::parse(&format!("{identifier}@{}", user.address.domain))
+        }
     };
     let directory = Arc::clone(&session.context.directory);
     let address = address.map_err(|_| no_such_user())?.to_lowercase();

@@ -202,7 +202,7 @@ pub(crate) async fn begin(
     if let Some(replaced) = &append.replaced {
         append.replaced_location = Some(replace::locate_replaced(session, replaced)?);
     }
-    session.translate_name(&mut append.mailbox)?;
+    session.translate_name(&mut append.mailbox).await?;
     let name = MailboxName::parse(&append.mailbox)?;
     // If the client is waiting for a continuation, an early rejection saves it the upload.
     let client_waits = message.piece.synchronising || message.is_catenated;

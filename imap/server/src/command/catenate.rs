@@ -65,8 +65,10 @@ async fn mailbox_of(
 ) -> Result<Option<(AccountId, MailboxId)>, CommandError> {
     let (account, id, uid_validity) = match url.mailbox.clone() {
         Some(mut name) => {
-            if session.translate_name(&mut name).is_err() || MailboxName::parse(&name).is_err() {
-                return Ok(None);
+            match session.translate_name(&mut name).await {
+                Ok(()) if MailboxName::parse(&name).is_ok() => {}
+                Err(error @ CommandError::Store(_)) => return Err(error),
+                _ => return Ok(None),
             }
             let (target, status) = session.find_target(&name).await?;
             let rights = target.rights(&*session.context.store).await?;

@@ -28,7 +28,7 @@ use crate::{
     list_pattern::ListPattern,
     mailbox_normalization::{stored_prefix, to_nfc},
     session::ImapSession,
-    shared_mailboxes::OTHER_USERS,
+    shared_mailboxes::{LAYOUT_TIMEOUT, OTHER_USERS},
 };
 
 /// Maximum number of patterns: each mailbox is compared with each of them. RFC 5258 sets no limit.
@@ -58,7 +58,15 @@ pub(crate) async fn list(session: &mut ImapSession, list: &ListCommand) -> Comma
         session.writer().verbatim().list(&entry);
         return Ok(TaggedResponse::ok("LIST completed"));
     }
-    let (patterns, listed) = read(session, &list.reference, &list.patterns, true).await?;
+    let with_subscriptions = list.select.subscribed || list.returns.subscribed;
+    let (patterns, listed) = read(
+        session,
+        &list.reference,
+        &list.patterns,
+        true,
+        with_subscriptions,
+    )
+    .await?;
     let tree = MailboxTree::new(&listed.mailboxes, &listed.paths);
     let chosen = choose(&tree, &patterns, list.select).await;
     let mut annotations = metadata::ListAnnotations::new(&list.returns.metadata);
@@ -95,7 +103,7 @@ pub(crate) async fn lsub(
         return Ok(TaggedResponse::ok("LSUB completed"));
     }
     // Subscribed names are listed whether or not the mailboxes exist.
-    let (patterns, listed) = read(session, reference, &[pattern.to_owned()], false).await?;
+    let (patterns, listed) = read(session, reference, &[pattern.to_owned()], false, true).await?;
     let tree = MailboxTree::new(&listed.mailboxes, &listed.paths);
     let select = ListSelectionOptions {
         subscribed: true,
@@ -129,6 +137,7 @@ async fn read(
     reference: &str,
     texts: &[String],
     with_others: bool,
+    with_subscriptions: bool,
 ) -> Result<(Vec<ListPattern>, ListableMailboxes), CommandError> {
     let view = session.namespaces();
     let reference = swap_separator(view, reference);
@@ -147,6 +156,8 @@ async fn read(
     };
     let common = common_prefix(&reference, &texts);
     let prefix = match view {
+        // A subscription may be stored under a former name.
+        None if common.starts_with(OTHER_USERS) => OTHER_USERS,
         None => common.as_str(),
         Some(_) if includes_shared => "",
         Some(view) => {
@@ -155,6 +166,18 @@ async fn read(
         }
     };
     let mut listed = mailboxes(session, prefix, with_others && includes_shared).await?;
+    if includes_shared {
+        // While the directory or an owner is unavailable, the last known names are listed.
+        let _ = timeout(LAYOUT_TIMEOUT, session.refresh_namespaces()).await;
+        let context = Arc::clone(&session.context);
+        if with_subscriptions && let Some(shared) = context.shared_subscriptions(listed.own) {
+            let current = Box::pin(shared.resolve(&listed.mailboxes, None));
+            let current = timeout(SHARED_MAILBOXES_TIMEOUT, current).await;
+            if let Ok(Ok(current)) = current {
+                listed.mailboxes.subscriptions = current;
+            }
+        }
+    }
     if let Some(view) = session.namespaces() {
         listed.translate(view);
     }

@@ -145,16 +145,25 @@ pub(crate) async fn subscribe(
     subscribed: bool,
 ) -> CommandResult {
     session.account()?;
-    let subscribe = AccountOperation::Subscribe {
-        name: session
-            .resolve_existing_target(mailbox)
-            .await?
-            .internal_name()?,
-        subscribed,
-    };
+    let name = session
+        .resolve_existing_target(mailbox)
+        .await?
+        .internal_name()?;
     // Subscriptions belong to the user, even if the mailbox does not.
     let account = session.account()?.id;
-    change(session, account, subscribe).await?;
+    let context = Arc::clone(&session.context);
+    let names = match context.shared_subscriptions(account) {
+        Some(shared) => Box::pin(shared.prepare(&name, subscribed)).await?,
+        None => vec![name],
+    };
+    for name in names {
+        change(
+            session,
+            account,
+            AccountOperation::Subscribe { name, subscribed },
+        )
+        .await?;
+    }
     Ok(TaggedResponse::ok(match subscribed {
         true => "SUBSCRIBE completed",
         false => "UNSUBSCRIBE completed",

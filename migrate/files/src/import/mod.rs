@@ -16,7 +16,7 @@ use mailrook_migrate_formats::{Problem, Source};
 use mailrook_migrate_mailbox::{AccountMail, FolderList, MailError};
 use mailrook_types::{Address, MailboxName, Uid};
 
-use self::{folder::FolderImport, names::Names};
+use self::{folder::FolderImport, names::Names, shares::Grantees};
 use crate::{
     location::Files,
     report::{Report, fatal},
@@ -60,6 +60,7 @@ struct Import<'a> {
     /// The account's folders and subscriptions before the import.
     before: FolderList,
     names: Names,
+    grantees: Grantees,
     report: &'a mut Report,
 }
 
@@ -93,15 +94,17 @@ async fn import(
     let mail = AccountMail::connect(client.clone(), arguments.address.clone());
     let before = mail.folders().await?;
     dry_run::check_level(&mail, &before).await?;
-    let names = Names::new(arguments.into.clone());
+    let names = Names::new(arguments.into.clone(), mail.layout().await?, &before);
     let targets = names.map_folders(&source, report);
     let subscriptions = names.map_subscriptions(&source, &targets);
+    let grantees = Grantees::load(&mail, &source.accounts).await?;
     let mut import = Import {
         arguments,
         client,
         mail,
         before,
         names,
+        grantees,
         report,
     };
     source

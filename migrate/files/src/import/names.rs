@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use mailrook_migrate_formats::{Label, Levels, Problem, Source};
 use mailrook_migrate_mailbox::{
-    FolderList, ForeignFolder, MappedFolder, NameEncoding, map_folders,
+    FolderList, ForeignFolder, MappedFolder, NameEncoding, NamespaceLayout, map_folders,
 };
 use mailrook_types::{MailboxName, SpecialUse};
 
@@ -13,11 +13,23 @@ use crate::report::Report;
 pub(super) struct Names {
     /// Parent of all imported folders.
     into: Option<MailboxName>,
+    layout: Option<NamespaceLayout>,
+    /// The account's folders before the import.
+    existing: Vec<MailboxName>,
 }
 
 impl Names {
-    pub(super) fn new(into: Option<MailboxName>) -> Names {
-        Names { into }
+    pub(super) fn new(
+        into: Option<MailboxName>,
+        layout: Option<NamespaceLayout>,
+        account: &FolderList,
+    ) -> Names {
+        let existing = account.folders.iter().map(|of| of.name.clone()).collect();
+        Names {
+            into,
+            layout,
+            existing,
+        }
     }
 
     /// Maps the source's folders to local folders, preserving their order.
@@ -27,7 +39,7 @@ impl Names {
             .iter()
             .map(|of| self.foreign(&of.levels))
             .collect();
-        let mut mapped = map_folders(&foreign, NameEncoding::Utf8);
+        let mut mapped = self.map(&foreign);
         for (target, folder) in mapped.iter_mut().zip(&source.folders) {
             if self.into.is_some() {
                 target.special_use = None;
@@ -92,8 +104,17 @@ impl Names {
         }
     }
 
+    fn map(&self, folders: &[ForeignFolder]) -> Vec<MappedFolder> {
+        map_folders(
+            folders,
+            NameEncoding::Utf8,
+            self.layout.as_ref(),
+            &self.existing,
+        )
+    }
+
     fn map_one(&self, levels: &Levels) -> MappedFolder {
-        map_folders(&[self.foreign(levels)], NameEncoding::Utf8).remove(0)
+        self.map(&[self.foreign(levels)]).remove(0)
     }
 
     fn foreign(&self, levels: &Levels) -> ForeignFolder {

@@ -1,6 +1,7 @@
 //! Execution of requests on the store.
 
 mod acl;
+mod identity;
 mod read;
 mod write;
 
@@ -9,6 +10,7 @@ use std::sync::Arc;
 use mailrook_store_api::{
     AccountDirectory, Mailstore, MailstoreCalls, OperationTracker, SharedTables,
     shard::{AdoptionChangeCall, ShardQueryCall, account_operation, adoption_change},
+    subscriptions::SharedSubscriptions,
 };
 use mailrook_types::{AccountId, Feature};
 use parking_lot::Mutex;
@@ -57,6 +59,7 @@ impl LocalAccount {
         let change = match request {
             Request::Fence => return self.fence().await.map(Response::Fence),
             Request::Folders => return self.folders().await.map(Response::Folders),
+            Request::Layout => return self.layout().await.map(Response::Layout),
             Request::Uids(id) => return self.uids(id).await.map(Response::Uids),
             Request::Index(id, uids) => return self.index(id, uids).await.map(Response::Index),
             Request::Read(id, uids) => return self.read(id, uids).await.map(Response::Messages),
@@ -65,6 +68,12 @@ impl LocalAccount {
             }
             Request::Uidls(id, after) => return self.uidls(id, after).await.map(Response::Uidls),
             Request::Acl(id) => return self.acl(id).await.map(Response::Acl),
+            Request::Shares(id) => return self.shares(id).await.map(Response::Shares),
+            Request::Recreate(name, acl) => {
+                return self.recreate(&name, acl).await.map(Response::Recreated);
+            }
+            Request::Identify(user) => return self.identify(&user).await.map(Response::Identity),
+            Request::Locate(users) => return self.locate(users).await.map(Response::Located),
             Request::SetAcl(id, entries) => {
                 return self
                     .set_acl(id, entries)
@@ -110,9 +119,25 @@ impl LocalAccount {
             Request::Finish(id) => adoption_change::finish_mailbox(id),
             Request::Reset(folder) => adoption_change::reset_mailbox(folder.name, folder.id),
             Request::Rename(from, to) => adoption_change::rename_mailbox(from, to),
-            Request::Subscribe(name, subscribed) => adoption_change::subscribe(name, subscribed),
+            Request::Subscribe(name, subscribed) => {
+                let names = Box::pin(self.subscriptions().prepare(&name, subscribed)).await?;
+                for name in names {
+                    self.change(adoption_change::subscribe(name, subscribed))
+                        .await?;
+                }
+                return Ok(Response::Done);
+            }
         };
         self.change(change).await.map(|()| Response::Done)
+    }
+
+    fn subscriptions(&self) -> SharedSubscriptions<'_> {
+        SharedSubscriptions {
+            directory: &*self.stores.directory,
+            store: self.store(),
+            tables: &*self.stores.tables,
+            user: self.id,
+        }
     }
 
     fn store(&self) -> &(dyn Mailstore + 'static) {

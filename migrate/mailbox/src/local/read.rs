@@ -3,6 +3,8 @@
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_store_api::{
     BODY_READ_MAX, MailstoreCalls, StoreError,
+    meta::PolicySubject,
+    namespaces::{NamespaceCache, NamespaceLayout},
     shard::{
         MailboxInfo, MessageDetail, MessageIndexEntry, MessageOrigin, MigrationFence, StoredUidl,
         adoption_query,
@@ -33,11 +35,17 @@ impl LocalAccount {
     pub(super) async fn folders(&self) -> Result<FolderList, MailError> {
         let list = self.store().mailboxes(self.id).await?;
         let list = list.ok_or(MailError::NoSuchAccount)?;
+        let subscriptions = Box::pin(self.subscriptions().resolve(&list, None)).await?;
         let folder = |info: MailboxInfo| Folder::new(info.name, info.special_use, &info.status);
         Ok(FolderList {
             folders: list.mailboxes.into_iter().map(folder).collect(),
-            subscriptions: list.subscriptions,
+            subscriptions,
         })
+    }
+
+    pub(super) async fn layout(&self) -> Result<Option<NamespaceLayout>, MailError> {
+        let (cache, account) = (NamespaceCache::default(), PolicySubject::Account(self.id));
+        Ok(cache.layout(&*self.stores.directory, &account).await?)
     }
 
     pub(super) async fn uids(&self, id: MailboxId) -> Result<UidSet, MailError> {

@@ -8,7 +8,7 @@ use crate::guest_access::{owner_prefix, parse_shared_name};
 /// Parent of the public folders in their owner's account.
 pub const PUBLIC_FOLDERS: &str = "Public Folders";
 
-const INBOX: &str = "INBOX";
+pub(super) const INBOX: &str = "INBOX";
 
 /// Replaces the separator within an owner's name, as in Cyrus.
 const OWNER_ESCAPE: &str = "^";
@@ -29,11 +29,7 @@ impl NamespaceView {
     /// validated.
     pub fn to_internal(&self, name: &str) -> Option<String> {
         let layout = &self.layout;
-        let first = name.split(layout.separator).next().unwrap_or(name);
-        let name = match first.eq_ignore_ascii_case(INBOX) {
-            true => format!("{INBOX}{}", &name[first.len()..]),
-            false => name.to_owned(),
-        };
+        let name = layout.capitalize_inbox(name);
         if name == INBOX {
             return Some(name);
         }
@@ -42,7 +38,10 @@ impl NamespaceView {
         if rest.is_empty() {
             None
         } else if prefix == layout.personal {
-            Some(self.swap_separator(rest))
+            // `INBOX.Inbox` is another mailbox than INBOX on other servers.
+            let level = rest.trim_end_matches(layout.separator);
+            let is_inbox = !prefix.is_empty() && level.eq_ignore_ascii_case(INBOX);
+            (!is_inbox).then(|| self.swap_separator(rest))
         } else if prefix == layout.other_users {
             let (owner, mailbox) = match rest.split_once(layout.separator) {
                 Some((_, "")) => return None,
@@ -77,11 +76,13 @@ impl NamespaceView {
             .unwrap_or(personal)
     }
 
-    /// Translates a name in a Sieve script; `None` if it is already an internal name. The webmail and
-    /// the site's scripts use internal names, so the caller prefers a mailbox of exactly that name.
+    /// Translates a name in a Sieve script; `None` if it is already an internal name. A name without
+    /// a prefix is never a public folder.
     pub fn script_to_internal(&self, name: &str) -> Option<String> {
-        let has_prefix = self.prefix_of(name).is_some_and(|it| !it.is_empty());
+        let prefix = self.prefix_of(&self.layout.capitalize_inbox(name));
+        let has_prefix = prefix.is_some_and(|it| !it.is_empty());
         let is_internal = parse_shared_name(name).is_some()
+            || (!has_prefix && !self.layout.personal.is_empty())
             || (!has_prefix
                 && self.layout.separator != MailboxName::SEPARATOR
                 && name.contains(MailboxName::SEPARATOR));
@@ -91,12 +92,7 @@ impl NamespaceView {
 
     /// Exchanges the user's separator and `/`. Applied twice, it returns the original text.
     pub fn swap_separator(&self, text: &str) -> String {
-        let swap = |c: char| match c {
-            MailboxName::SEPARATOR => self.layout.separator,
-            c if c == self.layout.separator => MailboxName::SEPARATOR,
-            c => c,
-        };
-        text.chars().map(swap).collect()
+        self.layout.swap_separator(text)
     }
 
     /// Returns the longest namespace prefix of a client name.
@@ -216,6 +212,48 @@ mod tests {
                     let internal = view.to_internal(&client);
                     assert_eq!(internal.as_ref(), Some(name), "{client} in {view:?}");
                 }
+            }
+        }
+    }
+
+    #[test]
+    fn inbox_has_no_second_name() {
+        let view = view('.', ["INBOX.", "user.", ""]);
+        for name in ["INBOX.Inbox", "inbox.INBOX."] {
+            assert_eq!(view.to_internal(name), None);
+        }
+    }
+
+    #[test]
+    fn usable_names_are_personal_and_plain_for_clients() {
+        let levels = [
+            "INBOX",
+            "Inbox",
+            "v1.2",
+            "Shared",
+            "Public",
+            "Other Users",
+            "a",
+        ];
+        let mut names: Vec<String> = levels.map(str::to_owned).into();
+        for parent in levels {
+            names.extend(levels.map(|level| format!("{parent}/{level}")));
+        }
+        for view in [
+            view('.', ["INBOX.", "user.", ""]),
+            view('.', ["INBOX.", "INBOX.Shared.", "INBOX.Public."]),
+            view('.', ["", "Shared.", "Public."]),
+        ] {
+            for name in &names {
+                let layout = &view.layout;
+                let usable = layout.usable_name(&MailboxName::parse(name).unwrap());
+                assert_eq!(layout.check_new_name(&usable), Ok(()));
+                let client = view.to_client(usable.as_str());
+                assert!(
+                    !client.contains('/') && !layout.has_shared_prefix(&client),
+                    "{client}"
+                );
+                assert!(layout.personal.is_empty() || !client.starts_with("INBOX.INBOX."));
             }
         }
     }

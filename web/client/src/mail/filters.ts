@@ -18,7 +18,14 @@ import type {
   VacationResponse,
 } from "../jmap/types.ts";
 import { forwardTargets, rulesOverRedirectLimit } from "./rule-checks.ts";
-import { folderActions, folderPaths, missingFolders, relinkFolders } from "./rule-folders.ts";
+import {
+  folderActions,
+  folderPaths,
+  fromStoredRule,
+  missingFolders,
+  relinkFolders,
+  toStoredRule,
+} from "./rule-folders.ts";
 import {
   generateScript,
   isSameRule,
@@ -283,7 +290,8 @@ export class Filters {
       const edited = scripts && edit(scripts);
       if (!edited) return;
       const { own, all } = scripts;
-      const text = generateScript(edited);
+      const rules = edited.rules.map((rule) => toStoredRule(rule, this.connection.accountId, this.paths.peek()));
+      const text = generateScript({ ...edited, rules });
       if (own && !edited.activate && text === this.texts.get(own.blobId)) return;
       const blobId = await this.upload(text);
       await this.set("SieveScript", {
@@ -384,7 +392,8 @@ export class Filters {
     );
     const active = read.find((script) => script.isActive);
     const own = active?.ruleSet ? active : read.find((script) => script.ruleSet);
-    const { include = null, rules = [] } = own?.ruleSet ?? {};
+    const { include = null, rules: stored = [] } = own?.ruleSet ?? {};
+    const rules = stored.map((rule) => fromStoredRule(rule, this.connection.accountId));
     const other = own?.isActive ? all.find(({ name }) => name === include) : active;
     const foreign = other ? await withText(other) : null;
     this.texts = texts;

@@ -25,17 +25,40 @@ export function folderActions(rule: Rule): FolderAction[] {
   return rule.actions.filter((action) => "path" in action);
 }
 
-/** Paths that the rule files into, but that name no folder. */
+/** Paths that the rule files into, but that do not name its folders. */
 export function missingFolders(rule: Rule, paths: FolderPaths): string[] {
   const existing = [...paths.values()];
-  return folderActions(rule).flatMap(({ path }) => (existing.includes(path) ? [] : path));
+  const isCurrent = ({ isBound, mailboxId, path }: FolderAction) =>
+    isBound ? paths.get(mailboxId) === path : existing.includes(path);
+  return folderActions(rule).flatMap((action) => (isCurrent(action) ? [] : action.path));
 }
 
-/** Points the rule at its folders' current paths. A path that still exists wins over the id, as it does at delivery. */
+/** Points the rule at its folders' current paths. An existing path wins only over an unbound id, as at delivery. */
 export function relinkFolders(rule: Rule, paths: FolderPaths): Rule {
-  const relink = (action: FolderAction): FolderAction => {
-    const [mailboxId] = [...paths].find(([, path]) => path === action.path) ?? [];
+  return mapFolders(rule, (action) => {
+    const [mailboxId] = [...paths].find(([, path]) => !action.isBound && path === action.path) ?? [];
     return mailboxId ? { ...action, mailboxId } : { ...action, path: paths.get(action.mailboxId) ?? action.path };
-  };
-  return { ...rule, actions: rule.actions.map((action) => ("path" in action ? relink(action) : action)) };
+  });
+}
+
+/** The rule as it is stored. Its ids name the account, because a restored or copied script meets other ids. */
+export function toStoredRule(rule: Rule, accountId: Id, paths: FolderPaths): Rule {
+  return mapFolders(rule, (action) =>
+    action.isBound || paths.get(action.mailboxId) === action.path
+      ? { ...action, mailboxId: `${action.mailboxId}@${accountId}` }
+      : action,
+  );
+}
+
+/** Inverse of {@link toStoredRule}. The ids of another account are dropped. */
+export function fromStoredRule(rule: Rule, accountId: Id): Rule {
+  return mapFolders(rule, (action) => {
+    const [mailboxId = "", owner] = action.mailboxId.split("@");
+    if (owner === undefined) return action;
+    return owner === accountId ? { ...action, mailboxId, isBound: true } : { ...action, mailboxId: "" };
+  });
+}
+
+function mapFolders(rule: Rule, map: (action: FolderAction) => FolderAction): Rule {
+  return { ...rule, actions: rule.actions.map((action) => ("path" in action ? map(action) : action)) };
 }

@@ -28,11 +28,13 @@ export interface Condition {
 
 export const ACTION_TYPES = ["move", "copy", "markRead", "star", "forward"] as const;
 
-/** Sieve addresses a folder by its path. The id finds the folder again after a rename. */
+/** Sieve addresses a folder by its path. Delivery reads the id from the rule's comment, and so follows a rename. */
 export interface FolderAction {
   type: "move" | "copy";
   mailboxId: Id;
   path: string;
+  /** True if the id is known to be of this account. The script then has it as `mailboxId@accountId`. */
+  isBound?: boolean;
 }
 
 export type Action = FolderAction | { type: "markRead" | "star" } | { type: "forward"; address: string };

@@ -248,7 +248,8 @@ test("a refused rule is restored turned off if the server names no line", async 
   await tab.saveRule(rule("a"), null);
   await tab.restoreRule({ ...rule("b"), actions: [{ type: "forward", address: "b@remote" }] }, 1);
   await tab.load();
-  assert.deepEqual([server.ruleNames(), tab.enabledRules.value], [["a", "b"], [rule("a")]]);
+  const saved = { ...rule("a"), actions: rule("a").actions.map((action) => ({ ...action, isBound: true })) };
+  assert.deepEqual([server.ruleNames(), tab.enabledRules.value], [["a", "b"], [saved]]);
 });
 
 test("applying rules sums the pages, and stops on request", async () => {
@@ -293,4 +294,21 @@ test("rules of format 1 are reported until they skip spam, and a choice for Junk
     parseScript(server.text())?.rules.map(({ neverJunk }) => neverJunk),
     [false, true],
   );
+});
+
+test("a rule stays with its renamed folder when another takes the name, unless its id is another account's", async () => {
+  for (const [account, expected] of [
+    ["A", /"mailboxId":"M1@A","path":"Paid"/],
+    ["B", /"mailboxId":"M2@A"/],
+  ] as const) {
+    const server = new Server();
+    await server.tab().saveRule(rule("a"), null);
+    server.put("webmail", server.text().replace("M1@A", `M1@${account}`), true);
+    server.mailboxes = server.mailboxes.flatMap((mailbox) => [
+      { ...mailbox, name: "Paid" },
+      { ...mailbox, id: "M2" },
+    ]);
+    await server.tab().changeRules((rules) => rules);
+    assert.match(server.text(), expected);
+  }
 });

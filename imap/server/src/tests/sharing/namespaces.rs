@@ -108,3 +108,56 @@ async fn commands_and_responses_use_the_personal_prefix() {
     let status = rig.context.store.status(rig.account, name).await.unwrap();
     assert!(status.is_some());
 }
+
+#[tokio::test]
+async fn subscriptions_and_open_sessions_follow_renames_but_no_successor() {
+    let rig = site().await;
+    let (mut owner, mut bob) = (rig.logged_in().await, rig.logged_in_as(BOB).await);
+    let script = "C1: a1 CREATE Public.News
+        S1: a1 OK ...
+        C1: a2 SETACL Public.News user2 lr
+        S1: a2 OK ...
+        C2: b1 SUBSCRIBE Public.News
+        S2: b1 OK ...";
+    play(&mut [&mut owner, &mut bob], script).await;
+    let rename = MetaCommand::RenameAccount {
+        from: Address::parse("user1@example.test").unwrap(),
+        to: Address::parse("desk@example.test").unwrap(),
+    };
+    rig.twin.command(rename).await.unwrap();
+    let script = r#"C2: b2 MYRIGHTS Public.News
+        S2: * MYRIGHTS Public.News lr
+        S2: b2 OK ...
+        C2: b3 LSUB "" *News
+        S2: * LSUB () "." Public.News
+        S2: b3 OK ...
+        C1: a3 RENAME Public.News Public.OldNews
+        S1: a3 OK ...
+        C1: a4 CREATE Public.News
+        S1: a4 OK ...
+        C1: a5 SETACL Public.News user2 lr
+        S1: a5 OK ...
+        C2: b4 LSUB "" *News
+        S2: * LSUB () "." Public.OldNews
+        S2: b4 OK ...
+        C2: b5 SUBSCRIBE Public.News
+        S2: b5 OK ...
+        C2: b6 UNSUBSCRIBE Public.OldNews
+        S2: b6 OK ...
+        C2: b7 LSUB "" *News
+        S2: * LSUB () "." Public.News
+        S2: b7 OK ..."#;
+    play(&mut [&mut owner, &mut bob], script).await;
+}
+
+#[tokio::test]
+async fn names_that_clients_cannot_use_are_refused() {
+    let script = "C: a1 CREATE INBOX.shop/example
+        S: a1 NO [CANNOT] ...
+        C: a2 RENAME INBOX.Sent INBOX.INBOX.Kids
+        S: a2 NO [CANNOT] ...
+        C: a3 SELECT INBOX.Inbox
+        S: a3 NO [NONEXISTENT] ...";
+    let rig = site().await;
+    rig.logged_in().await.play(script).await;
+}

@@ -20,9 +20,14 @@ impl MailAccount<'_> {
         view: &GuestView,
     ) -> Result<(String, MailboxTree), MethodError> {
         let prefix = owner_prefix(&view.owner);
-        let own = self.methods.store.mailboxes_by_prefix(view.user, &prefix);
-        let own = own.await.map_err(store_error)?.unwrap_or_default();
-        let subscribed = own.subscriptions.iter();
+        let mut names = Vec::new();
+        if let Some(sharing) = &self.methods.sharing {
+            let shared = sharing.subscriptions(&*self.methods.store, view.user);
+            names = Box::pin(shared.list(Some(self.id)))
+                .await
+                .map_err(store_error)?;
+        }
+        let subscribed = names.iter();
         let subscribed = subscribed.filter_map(|name| name.as_str().strip_prefix(&prefix));
         let tree = guest_tree(view, &subscribed.collect());
         let mut hasher = blake3::Hasher::new();

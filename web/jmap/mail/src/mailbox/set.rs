@@ -15,6 +15,8 @@ use mailrook_jmap::{
 use mailrook_store_api::{
     MailstoreCalls, OperationTracker,
     guest_access::{RESERVED_NAME_TEXT, is_reserved_name, owner_prefix},
+    meta::PolicySubject,
+    namespaces::NamespaceLayout,
     shard::{AccountOperationCall, account_operation},
 };
 use mailrook_types::{AccountId, Feature, MailboxId, MailboxName, Rights, SpecialUse};
@@ -57,7 +59,14 @@ pub(crate) async fn set(
         .open_operation_sequence()
         .await
         .map_err(store_error)?;
+    let mut layout = None;
+    if let Some(sharing) = &methods.sharing {
+        let owner = PolicySubject::Account(account.id);
+        let read = sharing.namespaces.layout(&*sharing.directory, &owner);
+        layout = read.await.map_err(store_error)?;
+    }
     let mut setter = MailboxSetter {
+        layout,
         methods,
         account_id: set.account_id.clone(),
         account,
@@ -116,6 +125,8 @@ struct MailboxSetter<'a> {
     account: MailAccount<'a>,
     sequence: OperationTracker,
     tree: MailboxTree,
+    /// IMAP namespaces of the account's owner.
+    layout: Option<NamespaceLayout>,
     /// Mailboxes created since the tree was read, each with its name and the user's rights to it.
     created: HashMap<MailboxId, (MailboxName, Rights)>,
     /// Mailboxes whose role this call changes, so that another mailbox may claim the role first.
@@ -196,6 +207,9 @@ impl MailboxSetter<'_> {
             }
         };
         let full = MailboxName::parse(&full).map_err(|error| wrong(&error))?;
+        if let Some(layout) = &self.layout {
+            layout.check_new_name(&full).map_err(|text| wrong(&text))?;
+        }
         match is_reserved_name(&full) {
             true => Err(wrong(&RESERVED_NAME_TEXT)),
             false => Ok(full),
@@ -224,8 +238,22 @@ impl MailboxSetter<'_> {
             Ok(name) => name,
             Err(error) => return Ok(Err(SetError::invalid_properties(["isSubscribed"], error))),
         };
-        let subscribe = account_operation::subscribe(name, subscribed);
-        self.execute_in(account, subscribe).await
+        let names = match &self.methods.sharing {
+            Some(sharing) => {
+                let shared = sharing.subscriptions(&*self.methods.store, account);
+                Box::pin(shared.prepare(&name, subscribed))
+                    .await
+                    .map_err(store_error)?
+            }
+            None => vec![name],
+        };
+        for name in names {
+            let subscribe = account_operation::subscribe(name, subscribed);
+            if let Err(error) = self.execute_in(account, subscribe).await? {
+                return Ok(Err(error));
+            }
+        }
+        Ok(Ok(()))
     }
 
     async fn update(

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use mailrook_store_api::{
     AccountDirectory, Mailstore, SharedTables, StoreError, guest_access::GuestGrants,
+    namespaces::NamespaceCache, subscriptions::SharedSubscriptions,
 };
 use mailrook_types::AccountId;
 
@@ -32,6 +33,7 @@ pub(crate) struct Sharing {
     pub(crate) tables: Arc<dyn SharedTables>,
     pub(crate) known_copies: KnownCopies,
     pub(crate) lists: AccountLists,
+    pub(crate) namespaces: NamespaceCache,
 }
 
 impl Sharing {
@@ -44,6 +46,20 @@ impl Sharing {
             tables,
             known_copies: KnownCopies::default(),
             lists: AccountLists::default(),
+            namespaces: NamespaceCache::default(),
+        }
+    }
+
+    pub(crate) fn subscriptions<'a>(
+        &'a self,
+        store: &'a (dyn Mailstore + 'static),
+        user: AccountId,
+    ) -> SharedSubscriptions<'a> {
+        SharedSubscriptions {
+            directory: &*self.directory,
+            store,
+            tables: &*self.tables,
+            user,
         }
     }
 

@@ -65,6 +65,15 @@ impl Mailboxes {
 
     /// Translates a name in the user's namespaces.
     fn internal_name(&self, name: &str) -> String {
+        if let Some(view) = &self.view
+            && !view.layout.has_shared_prefix(name)
+            && let Ok(literal) = MailboxName::parse(name)
+            && !is_reserved_name(&literal)
+        {
+            let names = view.layout.personal_names(&literal);
+            let existing = names.iter().find(|name| self.names.contains_key(*name));
+            return existing.or(names.last()).unwrap_or(&literal).to_string();
+        }
         let internal = (self.view.as_ref()).and_then(|view| view.script_to_internal(name));
         internal.unwrap_or_else(|| name.to_owned())
     }
@@ -208,6 +217,11 @@ impl<'a> Filer<'a> {
             Ok(_) => return Ok(Err(missing(""))),
             Err(error) => return Ok(Err(missing(&format!(": {error}")))),
         };
+        if let Some(view) = &self.mailboxes.view
+            && let Err(why) = view.layout.check_new_name(&name)
+        {
+            return Ok(Err(missing(&format!(" and cannot be created: {why}"))));
+        }
         self.creations += 1;
         let create = account_operation::create_mailbox(NewMailbox {
             name,

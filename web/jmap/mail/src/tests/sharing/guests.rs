@@ -1,6 +1,10 @@
 //! Methods that a guest calls in a shared account.
 
 use mailrook_jmap::Id;
+use mailrook_store_api::{
+    meta::PolicyKey,
+    namespaces::{NamespaceLayout, NamespacePolicy},
+};
 
 use super::*;
 
@@ -284,4 +288,62 @@ async fn a_guests_emails_count_against_the_owners_quota() {
     assert_eq!(rig.patch(BOB, "Email/set", "e1", copy).await, "overQuota");
     let moved = json!({"mailboxIds": [archive]});
     assert_eq!(rig.patch(BOB, "Email/set", "e1", moved).await, "ok");
+}
+
+#[tokio::test]
+async fn subscription_of_an_earlier_release_follows_a_rename() {
+    let rig = Rig::with_users().await;
+    let id = rig.grant_bob("Work", "lr").await;
+    let store = rig.mailstore();
+    let mut sequence = store.open_operation_sequence().await.unwrap();
+    let by_name = account_operation::subscribe(name("Other Users/alice@a.test/Work"), true);
+    store
+        .write_account(&mut sequence, BOB, by_name)
+        .await
+        .unwrap()
+        .unwrap();
+    assert_eq!(rig.seen_by(BOB, &id).await["isSubscribed"], true);
+    assert_eq!(
+        rig.patch(ALICE, "Mailbox/set", &id, json!({"name": "Old"}))
+            .await,
+        "ok"
+    );
+    let successor = rig.grant_bob("Work", "lr").await;
+    assert_eq!(rig.seen_by(BOB, &id).await["isSubscribed"], true);
+    assert_eq!(rig.seen_by(BOB, &successor).await["isSubscribed"], false);
+}
+
+#[tokio::test]
+async fn new_names_must_fit_the_owners_namespaces() {
+    let rig = Rig::with_users().await;
+    let inbox = rig.grant_bob("INBOX", "lrk").await;
+    let existing = rig.folder("v1.2").await.to_string();
+    let layout = NamespacePolicy::Layout(NamespaceLayout {
+        separator: '.',
+        personal: "INBOX.".to_owned(),
+        other_users: "Shared.".to_owned(),
+        short_owners: true,
+        explicit_inbox: false,
+        public: None,
+    });
+    let key = PolicyKey::of(PolicyKind::NAMESPACES, PolicySubject::Account(ALICE));
+    policies::change(&rig.store, vec![policies::put(key, &layout)])
+        .await
+        .unwrap()
+        .unwrap();
+    for (user, new) in [
+        (ALICE, json!({"name": "shop.example"})),
+        (BOB, json!({"name": "Kids", "parentId": inbox})),
+    ] {
+        let reply = rig
+            .ask(user, "Mailbox/set", json!({"create": {"k": new}}))
+            .await;
+        assert_eq!(reply["notCreated"]["k"]["type"], "invalidProperties");
+    }
+    for patch in [json!({"sortOrder": 3}), json!({"name": "v1"})] {
+        assert_eq!(
+            rig.patch(ALICE, "Mailbox/set", &existing, patch).await,
+            "ok"
+        );
+    }
 }

@@ -1,0 +1,67 @@
+//! Binds the subscriptions that earlier releases stored by name, before a rename can break them.
+
+use std::time::Duration;
+
+use mailrook_store_api::{
+    shared_state::{Codec, Setting},
+    subscriptions::SharedSubscriptions,
+};
+use mailrook_types::AccountId;
+
+use super::forwardings::READ_TIMEOUT;
+use crate::{
+    quota::{ShardTask, run_on_shards},
+    request_handler::{AdminError, PAGE, RequestHandler},
+};
+
+/// Delay before a new leader of the directory starts the sweep.
+pub const SUBSCRIPTION_SWEEP_TICK: Duration = Duration::from_secs(1);
+
+/// Set after a sweep of more than a page of accounts. Each new leader sweeps a smaller site again.
+const IS_DONE: Setting<'static, bool> = Setting::new("subscription-sweep", Codec::JSON);
+
+impl RequestHandler {
+    /// Runs the sweep if it is due. An account that fails does not stop the others.
+    ///
+    /// # Errors
+    /// Fails if an account could not be read; the next call then sweeps again.
+    pub async fn bind_subscriptions(&self) -> Result<(), AdminError> {
+        if IS_DONE.get(&*self.directory).await?.is_some() {
+            return Ok(());
+        }
+        let (mut after, mut failure, mut pages) = (None, None, 0);
+        loop {
+            let records = self.account_records(None, after, PAGE).await?;
+            let Some(last) = records.last() else { break };
+            after = Some(last.address.clone());
+            pages += 1;
+            let mut tasks: Vec<ShardTask<'_, ()>> = Vec::new();
+            for record in &records {
+                tasks.push((
+                    record.shard,
+                    Box::pin(self.bind_subscriptions_of(record.id)),
+                ));
+            }
+            let results = run_on_shards(tasks, READ_TIMEOUT).await;
+            failure = failure.or(results.into_iter().find_map(Result::err));
+        }
+        if failure.is_none() && pages > 1 {
+            IS_DONE.put(&*self.directory, Some(&true)).await?;
+        }
+        failure.map_or(Ok(()), Err)
+    }
+
+    pub(crate) fn shared_subscriptions(&self, user: AccountId) -> SharedSubscriptions<'_> {
+        SharedSubscriptions {
+            directory: &*self.directory,
+            store: &*self.mailstore,
+            tables: &*self.tables,
+            user,
+        }
+    }
+
+    async fn bind_subscriptions_of(&self, user: AccountId) -> Result<(), AdminError> {
+        self.shared_subscriptions(user).list(None).await?;
+        Ok(())
+    }
+}
