@@ -13,11 +13,11 @@ use mailrook_admin_api::{
 use mailrook_migrate_mailbox::{AccountMail, MailError, StoredUidl, Stores, Uidl};
 use mailrook_sieve_store::Forwarding;
 use mailrook_store_api::{
-    DirectoryCalls, PreparedMessage, RestoreRequest, RestoredMessage, StoreError,
+    DirectoryCalls, MailboxRecreation, PreparedMessage, RestoreRequest, RestoredMessage,
+    StoreError,
     meta::{
         AccountRecord, Credential, MetaCommand, NewAccount, SecondFactor, TotpKey, meta_command,
     },
-    prevent_acl_inheritance,
     shard::{
         AccountOperation, AccountOperationReply, AnnotationUpdate, AppendBatch, BodySource,
         CommandRefusal, MailboxRef, NewMailbox, NewMessage, RestoredNumbers, SERVER_MAILBOX_ID,
@@ -482,7 +482,7 @@ impl RequestHandler {
         let mailbox = MailboxRef::Name(new.name.clone());
         loop {
             match self.create_unshared(account, &new).await? {
-                Ok(()) | Err(CommandRefusal::MailboxExists) => break,
+                Ok(()) => break,
                 // The special use has since been assigned to another mailbox.
                 Err(CommandRefusal::SpecialUseTaken) if new.special_use.is_some() => {
                     new.special_use = None;
@@ -506,21 +506,22 @@ impl RequestHandler {
         })
     }
 
-    /// Creates a mailbox without an ACL. `MailboxExists` does not imply that it existed before.
+    /// Creates a mailbox without an ACL, unless it exists. Its shares follow its mail.
     async fn create_unshared(
         &self,
         account: AccountId,
         new: &NewMailbox,
     ) -> Result<Result<(), CommandRefusal>, StoreError> {
-        let (store, name) = (&*self.mailstore, &new.name);
-        let sequence = &mut store.open_operation_sequence().await?;
-        let prepared =
-            prevent_acl_inheritance(store, sequence, account, None, name, new.special_use);
-        if let Err(refusal) = prepared.await? {
-            return Ok(Err(refusal));
-        }
-        let create = AccountOperation::CreateMailbox(new.clone());
-        let created = store.execute_operation(sequence, account, create).await?;
+        let recreation = MailboxRecreation {
+            store: &*self.mailstore,
+            account,
+            token: None,
+            name: &new.name,
+            special_use: new.special_use,
+            acl: &[],
+        };
+        let mut sequence = self.mailstore.open_operation_sequence().await?;
+        let created = Box::pin(recreation.run(&mut sequence)).await?;
         Ok(created.map(drop))
     }
 

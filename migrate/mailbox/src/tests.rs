@@ -275,3 +275,57 @@ async fn new_folders_inherit_no_acl_wherever_their_creation_is_interrupted() {
         assert_eq!(count_private().await, before + 2, "step {step}");
     }
 }
+
+#[tokio::test]
+async fn recreated_folder_has_exactly_its_acl_after_any_interruption() {
+    let name = |text| MailboxName::parse(text).unwrap();
+    let (staff, pay) = (name("Staff"), name("Staff/Pay/2026"));
+    let only = |user: &str| vec![(Grantee::User(address(user)), Rights::READ)];
+    for (step, is_migration) in (1..=10).flat_map(|step| [(step, false), (step, true)]) {
+        let (cluster, stores, account) = start().await;
+        add_account(&cluster, "bob").await;
+        add_account(&cluster, "cy").await;
+        let mail = match is_migration {
+            true => AccountMail::claim(stores, account, FENCE).await.unwrap(),
+            false => AccountMail::open(stores, account),
+        };
+        let public = vec![(Grantee::Anyone, Rights::READ)];
+        assert_eq!(mail.recreate_folder(&staff, public.clone()).await, Ok(true));
+        cluster.disconnect_at(step);
+        let _ = mail.recreate_folder(&pay, only("bob")).await;
+        cluster.disconnect_at(0);
+        cluster.set_reachable(true);
+        let is_new = mail.recreate_folder(&pay, only("cy")).await.unwrap();
+        for folder in mail.folders().await.unwrap().folders {
+            let expected = match folder.name.as_str() {
+                "Staff" => public.clone(),
+                "Staff/Pay/2026" => only(if is_new { "cy" } else { "bob" }),
+                _ => Vec::new(),
+            };
+            assert_eq!(
+                mail.acl(&folder).await,
+                Ok(expected),
+                "{} at step {step}",
+                folder.name
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn identity_leads_to_no_successor_and_means_nothing_at_another_site() {
+    let (cluster, stores, account) = start().await;
+    let (mail, bob) = (AccountMail::open(stores, account), address("bob"));
+    add_account(&cluster, "bob").await;
+    let identity = mail.identify(&bob).await.unwrap().unwrap();
+    let locate = async |identity: &str| {
+        let located = mail.locate([(bob.clone(), identity.to_owned())].into());
+        located.await.unwrap().remove(&bob)
+    };
+    assert_eq!(locate(&identity).await, Some(Some(bob.clone())));
+    assert_eq!(locate(&format!("{}-77-77", account.0)).await, None);
+    let remove = meta_command::remove_account(bob.clone());
+    cluster.write(remove).await.unwrap().unwrap();
+    add_account(&cluster, "bob").await;
+    assert_eq!(locate(&identity).await, Some(None));
+}

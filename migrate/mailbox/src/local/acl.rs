@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use mailrook_store_api::{
-    SHARING_OWNERS_MAX, ShareAudience, SharingOwners, prevent_acl_inheritance,
+    MailboxRecreation, SHARING_OWNERS_MAX, ShareAudience, SharingOwners,
+    delegation::AccountShares,
     shard::{AclEntry, AclGrantee, MailboxRef, adoption_change, adoption_query},
 };
-use mailrook_types::{MailboxId, MailboxName, Rights};
+use mailrook_types::{Address, MailboxId, MailboxName, Rights};
 
 use super::LocalAccount;
-use crate::{Grantee, MailError};
+use crate::{FolderShares, Grantee, MailError};
 
 impl LocalAccount {
     pub(super) async fn acl(&self, id: MailboxId) -> Result<Vec<(Grantee, Rights)>, MailError> {
@@ -27,6 +28,25 @@ impl LocalAccount {
             }
         }
         Ok(named)
+    }
+
+    pub(super) async fn shares(&self, id: MailboxId) -> Result<FolderShares, MailError> {
+        let (directory, mut shares) = (&*self.stores.directory, FolderShares::default());
+        for AclEntry { grantee, rights } in self.stored_acl(id).await? {
+            let entry = |address: &Address| (Grantee::User(address.to_lowercase()), rights);
+            match grantee {
+                AclGrantee::Anyone => shares.acl.push((Grantee::Anyone, rights)),
+                AclGrantee::Account(user) => {
+                    let user = directory.account_by_id(user).await?;
+                    shares.acl.extend(user.map(|user| entry(&user.address)));
+                }
+                AclGrantee::Group(group) => {
+                    let groups = AccountShares::read(directory, self.id).await?.groups;
+                    shares.groups.extend(groups.get(&group).map(entry));
+                }
+            }
+        }
+        Ok(shares)
     }
 
     pub(super) async fn set_acl(
@@ -72,12 +92,46 @@ impl LocalAccount {
 
     /// Ensures that a folder that is about to be opened inherits no ACL.
     pub(super) async fn prevent_inheritance(&self, name: &MailboxName) -> Result<(), MailError> {
-        let mut sequence = self.take_sequence().await?;
-        let reply =
-            prevent_acl_inheritance(self.store(), &mut sequence, self.id, self.token, name, None);
-        let reply = reply.await?;
+        self.require_level().await?;
+        if self.recreation(name, &[]).would_inherit().await? {
+            self.recreate(name, Vec::new()).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn recreate(
+        &self,
+        name: &MailboxName,
+        entries: Vec<(Grantee, Rights)>,
+    ) -> Result<bool, MailError> {
+        let (mut sequence, mut acl) = (self.take_sequence().await?, Vec::new());
+        for (named, rights) in entries {
+            if let Some((grantee, audience)) = self.resolve(&named).await?
+                && grantee != AclGrantee::Account(self.id)
+                && SharingOwners::record_owner(&*self.stores.tables, &audience, self.id).await?
+            {
+                acl.push(AclEntry { grantee, rights });
+            }
+        }
+        let recreation = self.recreation(name, &acl);
+        let reply = Box::pin(recreation.run(&mut sequence)).await?;
         self.sequences.lock().push(sequence);
         Ok(reply?)
+    }
+
+    fn recreation<'a>(
+        &'a self,
+        name: &'a MailboxName,
+        acl: &'a [AclEntry],
+    ) -> MailboxRecreation<'a> {
+        MailboxRecreation {
+            store: self.store(),
+            account: self.id,
+            token: self.token,
+            name,
+            special_use: None,
+            acl,
+        }
     }
 
     async fn stored_acl(&self, id: MailboxId) -> Result<Vec<AclEntry>, MailError> {
