@@ -19,12 +19,23 @@ pub(crate) struct Report {
     /// Messages on which the spam filter was trained, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) trained: Option<u64>,
+    /// Rights that an import granted.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) shares: Vec<Share>,
     /// Mail that was not copied.
     failures: Vec<Problem>,
     /// Metadata that was changed or left out.
     warnings: Vec<Problem>,
     #[serde(skip)]
     seen_warnings: HashSet<String>,
+}
+
+/// Rights of one grantee to one folder.
+#[derive(Debug, Serialize)]
+pub(crate) struct Share {
+    pub(crate) folder: MailboxName,
+    pub(crate) with: String,
+    pub(crate) rights: String,
 }
 
 /// Message counts for one folder.
@@ -144,6 +155,19 @@ impl Report {
             true => format!("Dry run: {copied} would be {verb}.\n"),
             false => format!("{copied} {verb}.\n"),
         };
+        let shared = if self.dry_run {
+            "Would share"
+        } else {
+            "Shared"
+        };
+        for Share {
+            folder,
+            with,
+            rights,
+        } in &self.shares
+        {
+            text += &format!("{shared} {folder} with {with} ({rights}).\n");
+        }
         if self.deleted > 0 {
             let deleted = counted(self.deleted, "message", "messages");
             text += &format!("Skipped {deleted} that Thunderbird had deleted.\n");

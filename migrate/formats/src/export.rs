@@ -11,7 +11,7 @@ use mailrook_types::MailboxName;
 
 use crate::{
     Folder, Message, files, maildir,
-    manifest::{Manifest, ManifestFolder},
+    manifest::{ExportedAccounts, Manifest, ManifestFolder},
     mbox,
 };
 
@@ -27,6 +27,8 @@ pub enum Format {
 
 /// Export in progress.
 pub struct Export {
+    /// Accounts that the manifest will list.
+    pub accounts: ExportedAccounts,
     format: Format,
     root: PathBuf,
     folders: BTreeMap<String, ManifestFolder>,
@@ -50,6 +52,7 @@ impl Export {
         create_empty_directory(root)?;
         files::create(&root.join(Manifest::INCOMPLETE_MARKER))?;
         Ok(Export {
+            accounts: ExportedAccounts::default(),
             format,
             root: root.to_owned(),
             folders: BTreeMap::new(),
@@ -97,6 +100,7 @@ impl Export {
             version: Manifest::VERSION,
             folders: self.folders,
             subscriptions,
+            accounts: self.accounts,
         };
         let mut file = files::create(&self.root.join(Manifest::FILE))?;
         file.write_all(&serde_json::to_vec_pretty(&manifest)?)?;

@@ -26,6 +26,7 @@ mod tests;
 
 pub use compression::read_decompressed;
 pub use export::{Export, FolderWriter, Format, create_empty_directory};
+pub use manifest::ExportedAccounts;
 pub use message::{AclEntry, Entry, Folder, Label, Levels, Message, Problem};
 pub use source::{FolderReader, Source, SourceFolder};
 pub use spill_map::SpillMap;

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use mailrook_types::{MailboxName, Timestamp};
+use mailrook_types::{Address, MailboxName, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::{Folder, Problem, files};
@@ -15,6 +15,17 @@ pub(crate) struct Manifest {
     /// Folders by their path relative to the manifest.
     pub(crate) folders: BTreeMap<String, ManifestFolder>,
     pub(crate) subscriptions: Vec<MailboxName>,
+    #[serde(default)]
+    pub(crate) accounts: ExportedAccounts,
+}
+
+/// Accounts to which the ACLs of an export refer. Exports of version 0.3.0 and older list none.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct ExportedAccounts {
+    /// The exported account, whose domain `anyone` stands for.
+    pub owner: Option<Address>,
+    /// Opaque identities of the owner and the grantees, by lowercase address.
+    pub identities: BTreeMap<Address, String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

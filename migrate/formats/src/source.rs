@@ -8,7 +8,10 @@ use std::{
 
 use mailrook_types::MailboxName;
 
-use crate::{Entry, Folder, Format, Levels, Problem, files, maildir, manifest::Manifest, mbox};
+use crate::{
+    Entry, ExportedAccounts, Folder, Format, Levels, Problem, files, maildir, manifest::Manifest,
+    mbox,
+};
 
 /// Mail of one account in files.
 #[derive(Debug, Default)]
@@ -21,6 +24,8 @@ pub struct Source {
     pub problems: Vec<Problem>,
     /// True if [`Export`](crate::Export) wrote the files, so that special uses need no guessing.
     pub is_export: bool,
+    /// Accounts that the manifest of an export lists.
+    pub accounts: ExportedAccounts,
 }
 
 /// Folder that has been found, but not yet read.
@@ -112,6 +117,7 @@ impl Source {
     }
 
     fn apply(&mut self, manifest: Manifest, root: &Path) {
+        self.accounts = manifest.accounts;
         for (path, listed) in manifest.folders {
             let path = root.join(path);
             match self.folders.binary_search_by(|of| of.path.cmp(&path)) {

@@ -427,13 +427,22 @@ impl Job {
 
     /// Stores a pass's failures and notes. Returns true if the account has any stored afterwards.
     async fn store_findings(&self, report: &SyncReport) -> Result<bool, StoreError> {
-        if report.failures.is_empty() && report.notes.is_empty() {
-            return Ok(self.record.has_findings);
+        let has_findings = self.record.has_findings;
+        let updates_shares =
+            (report.shares.as_ref()).is_some_and(|shares| has_findings || !shares.is_empty());
+        if report.failures.is_empty() && report.notes.is_empty() && !updates_shares {
+            return Ok(has_findings);
         }
         let before = self.service.table.findings(&self.record).await?;
+        // Shares are replaced by each pass that lists them, and take no room from other notes.
+        let (mut shares, notes): (Vec<String>, Vec<String>) =
+            (before.notes.iter().cloned()).partition(|note| SyncReport::is_share(note));
+        if let Some(current) = &report.shares {
+            shares = current.iter().map(ToString::to_string).collect();
+        }
         let mut findings = Findings {
             failures: report.failures.iter().map(ToString::to_string).collect(),
-            notes: before.notes.clone(),
+            notes,
         };
         // The note on UIDLs has a count, which would add a note with every change.
         if report.notes.iter().any(|note| note.item == SyncItem::Uidls) {
@@ -445,6 +454,7 @@ impl Job {
                 findings.notes.push(note);
             }
         }
+        findings.notes.extend(shares);
         if findings != before {
             let table = &self.service.table;
             table.put_findings(&self.record, &findings).await?;

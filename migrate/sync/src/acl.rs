@@ -1,22 +1,26 @@
 //! Access control lists (RFC 4314), in both directions. An entry that has no local equivalent is
 //! noted, and stays as it is on the old server.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use mailrook_imap_client::AclEntry;
 use mailrook_migrate_mailbox::{Folder, Grantee};
 use mailrook_store_api::{guest_access::parse_shared_name, namespaces::PUBLIC_FOLDERS};
-use mailrook_types::{Address, Rights, RightsUpdate};
+use mailrook_types::{Address, MailboxName, Rights, RightsUpdate};
 
 use crate::{
     SyncError, SyncItem,
     checkpoint::SharedRights,
     error::Fault,
     exceptions::is_within,
+    grantees,
     pass::Pass,
     plan::{Plan, readable},
     remote::imap,
 };
+
+/// Grantees per line of a report, so that no line is truncated.
+const GRANTEES_PER_NOTE: usize = 5;
 
 /// Cache of directory lookups for the old server's users.
 struct Users {
@@ -38,13 +42,118 @@ impl Pass<'_> {
             Err(fault) => fault.into_reason().map(|_| vec![None; names.len()])?,
         };
         let mut users = self.users().await?;
+        grantees::bind(self.stores, &users.owner, self.account).await?;
+        self.report.shares = Some(Vec::new());
         for (at, folder) in self.linked_folders().await? {
             let result = self
                 .mirror_acl(at, &folder, lists[at].clone(), &mut users)
                 .await;
             self.settle(SyncItem::Acl(readable(&sources[at])), result)?;
+            let Some(shared) = &self.checkpoint.links[at].acl else {
+                // The failure may be accepted, and earlier shares must not cover the copied mail.
+                self.mail.set_acl(&folder, Vec::new()).await?;
+                continue;
+            };
+            for some in local_acl(shared).chunks(GRANTEES_PER_NOTE) {
+                self.report.share(folder.name.to_string(), &describe(some));
+            }
         }
         Ok(())
+    }
+
+    /// Notes the shares of the empty folders that the first pass fills.
+    pub async fn note_replaced_shares(
+        &mut self,
+        plan: &Plan,
+        local: &BTreeMap<MailboxName, Folder>,
+    ) -> Result<(), SyncError> {
+        if !self.checkpoint.links.is_empty() {
+            return Ok(());
+        }
+        for planned in &plan.folders {
+            let Some(folder) = local.get(&planned.name) else {
+                continue;
+            };
+            let shares = self.mail.shares(folder).await?;
+            for some in [shares.acl, shares.groups]
+                .concat()
+                .chunks(GRANTEES_PER_NOTE)
+            {
+                let some = describe(some);
+                let reason =
+                    format!("its shares here are replaced by those of the old server: {some}");
+                self.report
+                    .note(SyncItem::Acl(folder.name.to_string()), reason);
+            }
+        }
+        Ok(())
+    }
+
+    /// Opens the counterpart of a folder that appeared after the cutover. If that is new too, it gets
+    /// the old server's ACL, which is then returned.
+    pub async fn open_late_folder(
+        &mut self,
+        source: &[u8],
+        name: &MailboxName,
+    ) -> Result<(Folder, Option<Vec<SharedRights>>), Fault> {
+        let shared = self.source_acl(source, name).await?;
+        let is_new =
+            !shared.is_empty() && self.mail.recreate_folder(name, local_acl(&shared)).await?;
+        let folder = self.mail.open_folder(name, None, None).await?.folder;
+        let (item, here) = (
+            SyncItem::Acl(name.to_string()),
+            self.mail.acl(&folder).await?,
+        );
+        let mut granted = Vec::new();
+        for entry in shared {
+            let (grantee, rights) = (&entry.grantee, entry.rights);
+            if here.contains(&(grantee.clone(), rights)) {
+                let reason = format!("the new folder is shared with {grantee} ({rights})");
+                self.report.note(item.clone(), reason);
+                granted.push(entry);
+            } else {
+                let reason = format!("{grantee} is left out: the folder has other shares here");
+                self.report.note(item.clone(), reason);
+            }
+        }
+        Ok((folder, is_new.then_some(granted)))
+    }
+
+    /// Names the grantees that can read `folder`, but not the old server's folder `source`.
+    pub async fn added_readers(
+        &mut self,
+        source: &[u8],
+        folder: &Folder,
+    ) -> Result<Vec<String>, Fault> {
+        let shares = self.mail.shares(folder).await?;
+        if shares.is_subset(&[]) {
+            return Ok(Vec::new());
+        }
+        let acl = local_acl(&self.source_acl(source, &folder.name).await?);
+        let owner = self.users().await?.owner;
+        Ok(shares.readers_beyond(&acl, &owner))
+    }
+
+    /// Reads and translates an ACL. A folder whose ACL cannot be read counts as private.
+    async fn source_acl(
+        &mut self,
+        source: &[u8],
+        name: &MailboxName,
+    ) -> Result<Vec<SharedRights>, Fault> {
+        let item = SyncItem::Acl(readable(source));
+        let entries = match imap!(self.remote, client => client.acl(source)) {
+            Ok(entries) => entries,
+            Err(fault) => {
+                let reason = format!(
+                    "the folder is taken to be private: {}",
+                    fault.into_reason()?
+                );
+                self.report.note(item, reason);
+                return Ok(Vec::new());
+            }
+        };
+        let mut users = self.users().await?;
+        self.map_acl(&item, name, &entries, &mut users).await
     }
 
     /// Reports the owners of the shared folders that the user sees, and the user's guests.
@@ -72,7 +181,13 @@ impl Pass<'_> {
         let owner = self.users().await?.owner;
         for (at, folder) in self.linked_folders().await? {
             let result = self.return_acl(at, &folder, &owner, |_| true).await;
-            self.settle(SyncItem::Acl(folder.name.to_string()), result)?;
+            let item = SyncItem::Acl(folder.name.to_string());
+            for (group, _) in self.mail.shares(&folder).await?.groups {
+                let reason =
+                    format!("{group} is left out: the old server does not have this group");
+                self.report.note(item.clone(), reason);
+            }
+            self.settle(item, result)?;
         }
         Ok(())
     }
@@ -161,9 +276,35 @@ impl Pass<'_> {
             Some(entries) => entries,
             None => imap!(self.remote, client => client.acl(&source))?,
         };
+        let mut shared = self.map_acl(&item, &folder.name, &entries, users).await?;
+        if self.checkpoint.links[at].acl.as_ref() == Some(&shared) {
+            return Ok(());
+        }
+        // A crash must not leave a record that differs from the store.
+        if self.checkpoint.links[at].acl.take().is_some() {
+            self.save().await?;
+        }
+        let local = local_acl(&shared);
+        for (grantee, reason) in self.mail.set_acl(folder, local).await? {
+            self.report
+                .note(item.clone(), format!("{grantee} is left out: {reason}"));
+            shared.retain(|entry| entry.grantee != grantee);
+        }
+        self.checkpoint.links[at].acl = Some(shared);
+        Ok(())
+    }
+
+    /// Translates an ACL for the local folder `name`, and notes what is left out.
+    async fn map_acl(
+        &mut self,
+        item: &SyncItem,
+        name: &MailboxName,
+        entries: &[AclEntry],
+        users: &mut Users,
+    ) -> Result<Vec<SharedRights>, Fault> {
         let mut shared: Vec<SharedRights> = Vec::new();
-        for entry in &entries {
-            match self.map_entry(&item, entry, &entries, users).await? {
+        for entry in entries {
+            match self.map_entry(item, entry, entries, users).await? {
                 Ok(rights) => shared.extend(rights),
                 Err(reason) => self.report.note(
                     item.clone(),
@@ -172,27 +313,10 @@ impl Pass<'_> {
             }
         }
         // Cyrus grants `p` to anyone by default. Only in a public folder is that meant for scripts.
-        if !is_within(folder.name.as_str(), PUBLIC_FOLDERS, Some(b'/')) {
+        if !is_within(name.as_str(), PUBLIC_FOLDERS, Some(b'/')) {
             shared.retain(|entry| entry.grantee != Grantee::Anyone || entry.rights != Rights::POST);
         }
-        if self.checkpoint.links[at].acl.as_ref() == Some(&shared) {
-            return Ok(());
-        }
-        // A crash must not leave a record that differs from the store.
-        if self.checkpoint.links[at].acl.take().is_some() {
-            self.save().await?;
-        }
-        let local = shared
-            .iter()
-            .map(|entry| (entry.grantee.clone(), entry.rights))
-            .collect();
-        for (grantee, reason) in self.mail.set_acl(folder, local).await? {
-            self.report
-                .note(item.clone(), format!("{grantee} is left out: {reason}"));
-            shared.retain(|entry| entry.grantee != grantee);
-        }
-        self.checkpoint.links[at].acl = Some(shared);
-        Ok(())
+        Ok(shared)
     }
 
     /// Returns the equivalent of an entry, `None` if it needs none, or the reason why it has none.
@@ -227,7 +351,8 @@ impl Pass<'_> {
         // rights.
         for denied in all.iter().filter(|other| other.identifier.starts_with('-')) {
             let name = &denied.identifier[1..];
-            let is_other_user = name != identifier && self.address_of(name, users).await?.is_some();
+            let user = self.address_of(name, users).await?;
+            let is_other_user = user.is_some_and(|user| Grantee::User(user) != grantee);
             if grantee == Grantee::Anyone || !is_other_user {
                 let denied = parse_rights(&denied.rights);
                 if rights.has_any(denied) {
@@ -276,8 +401,7 @@ impl Pass<'_> {
         };
         let mut found = None;
         if let Ok(address) = address {
-            let record = self.stores.directory.account_by_address(&address).await?;
-            found = record.map(|record| record.address.clone());
+            found = grantees::locate(self.stores, &address).await?;
         }
         users.addresses.insert(name.to_owned(), found.clone());
         Ok(found)
@@ -352,6 +476,18 @@ impl Pass<'_> {
         acl.retain(|other| other.grantee != entry.grantee);
         acl.push(entry);
     }
+}
+
+fn local_acl(shared: &[SharedRights]) -> Vec<(Grantee, Rights)> {
+    let entries = shared.iter();
+    entries.map(|it| (it.grantee.clone(), it.rights)).collect()
+}
+
+fn describe(acl: &[(Grantee, Rights)]) -> String {
+    let entries = acl
+        .iter()
+        .map(|(with, rights)| format!("{with} ({rights})"));
+    Vec::from_iter(entries).join(", ")
 }
 
 /// Describes the entries of an ACL that will have another effect after the migration.

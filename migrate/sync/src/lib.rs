@@ -23,6 +23,7 @@ mod download;
 mod error;
 mod exceptions;
 mod filler;
+mod grantees;
 mod mirror;
 mod mirror_folder;
 mod name_survey;

@@ -111,6 +111,7 @@ impl Pass<'_> {
         }
         self.count(plan, statuses, &local);
 
+        self.note_replaced_shares(plan, &local).await?;
         let known = self.links_by_source(plan);
         let unchanged = match depth {
             Depth::Changes => {

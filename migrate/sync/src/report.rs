@@ -14,6 +14,9 @@ pub const FINDINGS_MAX: usize = 100;
 /// Maximum length of a finding's text, which may quote the old server.
 const REASON_BYTES_MAX: usize = 400;
 
+/// Start of the text of each finding in [`SyncReport::shares`].
+const SHARED_WITH: &str = "shared with ";
+
 /// Outcome of an operation that ran to completion.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SyncReport {
@@ -35,6 +38,8 @@ pub struct SyncReport {
     pub failures: Vec<Finding>,
     /// Deliberate deviations, such as a renamed folder. They are not failures.
     pub notes: Vec<Finding>,
+    /// Shares of the mirrored folders; `None` if the operation does not mirror ACLs.
+    pub shares: Option<Vec<Finding>>,
     /// Items that failed, but do not count as failures because of `exceptions`.
     pub accepted: Vec<SyncItem>,
     /// Exceptions that apply to the operation.
@@ -79,6 +84,23 @@ impl SyncReport {
         if self.failures.len() < FINDINGS_MAX {
             self.failures.push(Finding::new(item, &reason));
         }
+    }
+
+    /// Lists the grantees of a mirrored folder.
+    pub(crate) fn share(&mut self, folder: String, grantees: &str) {
+        let shares = self.shares.get_or_insert_default();
+        let rest = match shares.len() {
+            ..FINDINGS_MAX => "",
+            FINDINGS_MAX => "; `mailrook share list --mailboxes` shows any further shares",
+            _ => return,
+        };
+        let reason = format!("{SHARED_WITH}{grantees}{rest}");
+        shares.push(Finding::new(SyncItem::Acl(folder), &reason));
+    }
+
+    /// True for the text of a finding in [`SyncReport::shares`].
+    pub fn is_share(text: &str) -> bool {
+        text.starts_with("ACL of ") && text.contains(&format!("\": {SHARED_WITH}"))
     }
 
     /// Records a note, unless the report has it already.

@@ -26,6 +26,7 @@ use crate::{
     pass::{Pass, message_item},
     plan::{Plan, folder_item},
     remote::{Access, Attempts, Listing, imap, validity_changed},
+    stragglers::LATE_MAIL,
     uid_ranges::{WINDOW, below, take_first},
 };
 
@@ -47,7 +48,12 @@ impl Pass<'_> {
         }
         // A message that cannot be fetched is on the old server anyway.
         let plan = self.fetch_stragglers().await?;
-        self.report = SyncReport::default();
+        let mut notes = std::mem::take(&mut self.report.notes);
+        notes.retain(|note| note.reason.contains(LATE_MAIL));
+        self.report = SyncReport {
+            notes,
+            ..SyncReport::default()
+        };
         // A resumed rollback must not take its own expunges for a loss.
         for marks in self
             .checkpoint
@@ -138,7 +144,8 @@ impl Pass<'_> {
         listing: &Listing,
     ) -> Result<(), Fault> {
         let report = std::mem::take(&mut self.report);
-        let result = self.fetch_unaccounted(plan, at, listing).await;
+        // A folder that is created now would not be copied back, while the originals are expunged.
+        let result = self.fetch_unaccounted(plan, at, listing, false).await;
         self.report = report;
         result
     }

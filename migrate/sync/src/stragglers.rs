@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use mailrook_imap_client::{FetchItems, FetchedMessage};
 use mailrook_migrate_mailbox::{Folder, MessageOrigin, UidChoice};
-use mailrook_types::{Uid, UidSet};
+use mailrook_types::{MailboxName, Uid, UidSet};
 use tokio::sync::mpsc;
 
 use crate::{
@@ -25,6 +25,9 @@ use crate::{
 
 /// Number of messages whose details are read from the store per request.
 const DETAILS_PAGE: u32 = 1_000;
+
+/// Top-level folder for stragglers whose own folder has more readers here than on the old server.
+pub(crate) const LATE_MAIL: &str = "Late mail";
 
 impl Pass<'_> {
     /// Lists the old server's folders, and fetches the mail that reached them after the cutover.
@@ -72,16 +75,14 @@ impl Pass<'_> {
         let at = match self.checkpoint.position(&planned.source) {
             Some(at) => at,
             None => {
-                let folder = self
-                    .mail
-                    .open_folder(&planned.name, None, None)
-                    .await?
-                    .folder;
+                let (folder, acl) =
+                    Box::pin(self.open_late_folder(&planned.source, &planned.name)).await?;
                 let links = &mut self.checkpoint.links;
                 let is_free = links.iter().all(|link| link.mailbox != Some(folder.id));
                 let mailbox = is_free.then_some(folder.id);
                 links.push(Link {
                     is_renumbered: true,
+                    acl,
                     ..Link::new(
                         planned.source.clone(),
                         listing.validity,
@@ -92,15 +93,17 @@ impl Pass<'_> {
                 links.len() - 1
             }
         };
-        self.fetch_unaccounted(plan, at, &listing).await
+        self.fetch_unaccounted(plan, at, &listing, true).await
     }
 
     /// Fetches the mail that reached the link's folder after the cutover. The folder must be open.
+    /// With `may_divert`, mail that would gain readers goes below [`LATE_MAIL`].
     pub async fn fetch_unaccounted(
         &mut self,
         plan: &Plan,
         at: usize,
         listing: &Listing,
+        may_divert: bool,
     ) -> Result<(), Fault> {
         // The disk may also fail in the middle of a pass.
         self.check_inbox(&self.checkpoint.links[at], listing.validity)?;
@@ -125,7 +128,7 @@ impl Pass<'_> {
             link.accounted = link.accounted.union(&filed);
         }
         if !new.is_empty() {
-            self.add_stragglers(at, new).await?;
+            self.add_stragglers(at, new, may_divert).await?;
         }
         let link = &mut self.checkpoint.links[at];
         if listing.uids.difference(&link.accounted).is_empty() {
@@ -151,7 +154,12 @@ impl Pass<'_> {
         Ok(filed)
     }
 
-    async fn add_stragglers(&mut self, at: usize, uids: UidSet) -> Result<(), Fault> {
+    async fn add_stragglers(
+        &mut self,
+        at: usize,
+        uids: UidSet,
+        may_divert: bool,
+    ) -> Result<(), Fault> {
         let folders = self.mail.folders().await?.folders;
         let link = &self.checkpoint.links[at];
         // Like a delivery, mail for a deleted folder goes to INBOX.
@@ -166,25 +174,24 @@ impl Pass<'_> {
         let folder = folder.or_else(|| folders.iter().find(|folder| folder.name.is_inbox()));
         let folder = folder.ok_or_else(|| Fault::Item("the account has no INBOX".to_owned()))?;
         let (source, validity) = (link.source.clone(), link.validity.get().to_be_bytes());
-        let present = match link.is_renumbered {
-            true => self
-                .body_digests(folder, Uid::MIN)
-                .await?
-                .into_values()
-                .collect(),
-            false => HashSet::new(),
+        let is_renumbered = link.is_renumbered;
+        let mut diversion = match may_divert {
+            true => Box::pin(self.diversion(&source, folder, &folders)).await?,
+            false => None,
         };
+        let mut present = HashSet::new();
+        for known in &folders {
+            let is_late = matches!(&diversion, Some((name, _)) if *name == known.name);
+            if is_renumbered && (is_late || known.id == folder.id) {
+                present.extend(self.body_digests(known, Uid::MIN).await?.into_values());
+            }
+        }
         let origin = |uid: Uid| {
             let identity = [&validity[..], &uid.get().to_be_bytes()[..], &source[..]].concat();
             UidChoice::New(MessageOrigin::new(&identity))
         };
-        let mut writer = Writer {
-            mail: &self.mail,
-            folder,
-            source: &source,
-            report: &mut self.report,
-            progress: self.progress,
-        };
+        let (mail, report, progress) = (&self.mail, &mut self.report, self.progress);
+        let (mut folder, source) = (folder.clone(), &source[..]);
         let (sender, receiver) = mpsc::channel::<Batch>(1);
         let downloading = download(self.remote, uids, &self.rate, sender);
         let (entry, checkpoint, tables) =
@@ -192,13 +199,26 @@ impl Pass<'_> {
         let writing = async move {
             let mut receiver = receiver;
             while let Some(mut batch) = receiver.recv().await {
-                for (uid, reason) in &batch.failures {
-                    writer.fail(*uid, reason);
-                }
                 let link = &mut checkpoint.links[at];
                 batch
                     .messages
                     .retain(|message| !account_for_own(link, message, &present));
+                if !batch.messages.is_empty()
+                    && let Some((name, reason)) = diversion.take()
+                {
+                    folder = mail.open_folder(&name, None, None).await?.folder;
+                    report.note(folder_item(source), reason);
+                }
+                let mut writer = Writer {
+                    mail,
+                    folder: &folder,
+                    source,
+                    report: &mut *report,
+                    progress,
+                };
+                for (uid, reason) in &batch.failures {
+                    writer.fail(*uid, reason);
+                }
                 let written = writer.write(batch.messages, origin).await?;
                 link.accounted = link.accounted.union(&written);
                 entry.save(tables, checkpoint).await?;
@@ -207,6 +227,37 @@ impl Pass<'_> {
         };
         let (downloaded, written) = tokio::join!(downloading, writing);
         written.and(downloaded)
+    }
+
+    /// Returns a private folder and a note about it, if `folder` would expose the mail of `source`.
+    async fn diversion(
+        &mut self,
+        source: &[u8],
+        folder: &Folder,
+        folders: &[Folder],
+    ) -> Result<Option<(MailboxName, String)>, Fault> {
+        let readers = self.added_readers(source, folder).await?.join(", ");
+        if readers.is_empty() {
+            return Ok(None);
+        }
+        // The prefix can make a name too long.
+        let name = MailboxName::parse(&format!("{LATE_MAIL}/{}", folder.name))
+            .or_else(|_| MailboxName::parse(LATE_MAIL))
+            .expect("letters and spaces are a valid name");
+        let existing = folders.iter().find(|it| it.name == name);
+        if let Some(existing) = existing
+            && !self.added_readers(source, existing).await?.is_empty()
+        {
+            return Err(Fault::Item(format!(
+                "new mail would gain readers in both {} and {name}: end the shares of the latter",
+                folder.name
+            )));
+        }
+        let reason = format!(
+            "mail that arrived after the cutover is in {name}, because {} is shared with {readers} here",
+            folder.name
+        );
+        Ok(Some((name, reason)))
     }
 
     /// Returns a digest of each message's content in a folder, from a UID on.

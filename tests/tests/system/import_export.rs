@@ -137,6 +137,63 @@ fn unpack(sample: &str, into: &Path) -> String {
 }
 
 #[test]
+#[ignore = "needs --system"]
+fn imap_export_gives_mail_no_new_reader() {
+    let (old, node) = (OldServer::dovecot(2).unwrap(), Node::start(1).unwrap());
+    let (account, [owner, guest]) = (node.account(0), old.accounts()) else {
+        panic!("two accounts");
+    };
+    let home = tempfile::tempdir().unwrap();
+    let mbox = home.path().join("mbox");
+    fs::write(
+        &mbox,
+        "From a Thu Jan  1 00:00:00 2015\nSubject: pay\n\ntext\n",
+    )
+    .unwrap();
+    let source = format!("mbox:{}", mbox.display());
+    for folder in ["Staff", "Staff/Pay"] {
+        succeed(
+            &node,
+            &[
+                "import",
+                &account.user,
+                "--from",
+                &source,
+                "--into-mailbox",
+                folder,
+            ],
+        );
+    }
+    let mut there = old.imap(owner).unwrap();
+    there.ok("CREATE Staff").unwrap();
+    there
+        .ok(&format!("SETACL Staff {} lr", guest.user))
+        .unwrap();
+    let url = format!("imaps://{}@localhost:{}", owner.user, old.ports().imaps);
+    let (ca, password) = (old.ca_file(), format!("{}\n", owner.password));
+    let export = [
+        "export",
+        &account.user,
+        "--to",
+        &url,
+        "--password-stdin",
+        "--ca-file",
+        ca.to_str().unwrap(),
+        "--allow-shared",
+    ];
+    for (arguments, expected) in [(&export[..7], 1), (&export[..], 0)] {
+        let (status, report, _) = run(&node, arguments, &password);
+        assert_eq!(
+            (status, total(&report, "copied")),
+            (expected, 1),
+            "{report}"
+        );
+    }
+    let acl = there.ok("GETACL Staff/Pay").unwrap().lines().concat();
+    assert!(!acl.contains(&guest.user), "{acl}");
+}
+
+#[test]
 fn import_reports_failures_and_rerun_adds_only_missing_messages() {
     let (node, home) = (Node::start(1).unwrap(), tempfile::tempdir().unwrap());
     let (account, other) = (node.account(0), node.add_account("other").unwrap());

@@ -6,11 +6,14 @@ use std::{
 };
 
 use mailrook_admin_cli::CliError;
-use mailrook_migrate_formats::{self as formats, AclEntry, Export, Message};
+use mailrook_migrate_formats::{self as formats, Export, Message};
 use mailrook_migrate_mailbox::{AccountMail, Folder, FolderList, MailError, StoredUidl, Uidl};
 use mailrook_types::{Address, MailboxId, Uid, UidSet};
 
-use super::pages::{Pages, message_problem};
+use super::{
+    pages::{Pages, message_problem},
+    shares::exported_acl,
+};
 use crate::{
     location::Files,
     report::{Report, fatal},
@@ -32,6 +35,7 @@ pub(super) async fn export(
         CliError::Refused(format!("cannot write {}: {error}", to.path.display()))
     };
     let mut export = Export::create(to.format, &to.path).map_err(failed)?;
+    export.accounts.owner = Some(address.clone());
     for folder in &account.folders {
         let only = selection.and_then(|selection| selection.get(&folder.id));
         let result = export_folder(mail, folder, only, &mut export, report).await;
@@ -50,19 +54,11 @@ async fn export_folder(
     report: &mut Report,
 ) -> Result<(), MailError> {
     let failed = |error: io::Error| MailError::Refused(format!("cannot write the folder: {error}"));
-    let acl = mail
-        .acl(folder)
-        .await?
-        .into_iter()
-        .map(|(grantee, rights)| AclEntry {
-            grantee: grantee.to_string(),
-            rights: rights.to_string(),
-        });
     let metadata = formats::Folder {
         special_use: folder.special_use,
         uid_validity: Some(folder.uid_validity),
         uid_next: Some(folder.uid_next),
-        acl: acl.collect(),
+        acl: exported_acl(mail, folder, &mut export.accounts, report).await?,
     };
     let mut writer = export.add_folder(&folder.name, &metadata).map_err(failed)?;
     report.folder(&folder.name);

@@ -24,6 +24,7 @@ use mailrook_types::{MailboxName, Uid};
 use super::{
     ExportArguments,
     pages::{Pages, message_problem},
+    shares::{added_readers, revoke_inherited, warn_of_groups},
 };
 use crate::{
     location::ImapUrl,
@@ -42,6 +43,8 @@ struct Remote {
     client: ImapClient,
     namespace: Namespace,
     existing: Vec<ListEntry>,
+    /// True if mail may go to folders that have additional readers.
+    allows_shared: bool,
 }
 
 /// Export state of a folder, kept across attempts.
@@ -81,7 +84,10 @@ pub(super) async fn export(
     let mut remote = Remote::open(endpoint.clone(), Login::password(user, password))
         .await
         .map_err(failed)?;
+    remote.allows_shared = arguments.allow_shared;
     for folder in &account.folders {
+        let warned = warn_of_groups(mail, folder, report).await;
+        (report.isolate(&folder.name, warned)).map_err(|error| fatal(&arguments.address, error))?;
         let name = remote.name(&folder.name, account, report);
         let mut progress = Progress::default();
         let result = remote
@@ -137,6 +143,7 @@ impl Remote {
             client,
             namespace,
             existing,
+            allows_shared: false,
         })
     }
 
@@ -212,6 +219,7 @@ impl Remote {
             .await
             .map_err(Failure::There)?;
         let mut pages = Pages::new(mail, folder).await.map_err(Failure::Here)?;
+        let mut is_checked = self.allows_shared;
         progress.arrived = 0;
         while let Some(page) = pages.next().await.map_err(Failure::Here)? {
             let mut missing = Vec::new();
@@ -232,6 +240,10 @@ impl Remote {
                     missing.push(message);
                 }
             }
+            if !is_checked && !missing.is_empty() {
+                self.check_readers(mail, folder, name).await?;
+                is_checked = true;
+            }
             for batch in missing.chunks(if progress.appends_singly {
                 1
             } else {
@@ -243,6 +255,30 @@ impl Remote {
             }
         }
         Ok(())
+    }
+
+    /// Fails if the folder has readers at the destination that it lacks here.
+    async fn check_readers(
+        &mut self,
+        mail: &AccountMail,
+        folder: &Folder,
+        name: &[u8],
+    ) -> Result<(), Failure> {
+        let here = mail.acl(folder).await.map_err(Failure::Here)?;
+        let problem = match self.client.acl(name).await {
+            Ok(there) => {
+                let readers = added_readers(&there, &here, self.login.user());
+                if readers.is_empty() {
+                    return Ok(());
+                }
+                format!("the folder is shared with {}", readers.join(", "))
+            }
+            Err(error) if error.is_temporary() => return Err(Failure::There(error)),
+            Err(error) => format!("the folder's ACL cannot be read ({error})"),
+        };
+        Err(Failure::Here(MailError::Refused(format!(
+            "at the destination, {problem}: change its rights there, or add --allow-shared"
+        ))))
     }
 
     /// Creates the folder if it is missing, and counts its messages by content.
@@ -261,6 +297,14 @@ impl Remote {
                 .client
                 .create(name, folder.special_use.map(|of| of.attribute()))
                 .await;
+            // `check_readers` finds the rights that the server refuses to revoke.
+            if created.is_ok()
+                && let Err(error) =
+                    revoke_inherited(&mut self.client, name, self.login.user()).await
+                && error.is_temporary()
+            {
+                return Err(error);
+            }
         }
         // CREATE also fails if an earlier attempt has created the folder.
         let selected = self

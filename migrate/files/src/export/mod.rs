@@ -4,6 +4,7 @@ mod files;
 mod imap;
 mod pages;
 pub(crate) mod search_results;
+mod shares;
 
 use std::{collections::HashSet, path::PathBuf};
 
@@ -41,6 +42,9 @@ pub struct ExportArguments {
     /// CA certificates for the IMAP server, in PEM, instead of the system's
     #[arg(long, value_name = "FILE")]
     ca_file: Option<PathBuf>,
+    /// Also export into IMAP folders that are shared more widely than here
+    #[arg(long)]
+    allow_shared: bool,
     /// For an account hosted on a back end, export the local copy made by its migration
     #[arg(long)]
     local_copy: bool,
@@ -56,6 +60,10 @@ pub fn run_export(arguments: &ExportArguments, context: &Context) -> Result<(), 
     let remedy = match destination {
         Destination::Files(_) if arguments.password_stdin || arguments.ca_file.is_some() => {
             let text = "--password-stdin and --ca-file apply only to an IMAP server";
+            return Err(CliError::Usage(text.to_owned()));
+        }
+        Destination::Files(_) if arguments.allow_shared => {
+            let text = "--allow-shared applies only to an IMAP server";
             return Err(CliError::Usage(text.to_owned()));
         }
         Destination::Files(_) => "the export is incomplete; repeat it with a new directory",

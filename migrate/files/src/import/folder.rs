@@ -162,6 +162,8 @@ impl FolderImport<'_, '_> {
         if let Some(opened) = self.opened.get(name) {
             return Ok(opened.clone());
         }
+        let acl = import.source_acl(name, &metadata.acl);
+        let is_new = import.create_shared(name, &acl).await?;
         let opened = if import.arguments.dry_run {
             let existing = import
                 .before
@@ -195,7 +197,7 @@ impl FolderImport<'_, '_> {
             import.report.warn(Problem::new(name, reason));
         }
         let folder = opened.as_ref().map(|opened| &opened.folder);
-        let readers = import.import_acl(name, folder, &metadata.acl).await?;
+        let readers = import.import_acl(name, folder, acl, is_new).await?;
         if !readers.is_empty() && !import.arguments.allow_shared {
             self.overshared.insert(name.clone(), readers);
         }

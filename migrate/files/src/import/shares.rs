@@ -1,65 +1,134 @@
 //! ACL of a folder that receives imported mail (RFC 4314).
 //!
-//! A folder that has never held a message gets the source's ACL, before its first message, so that
-//! a rerun completes an interrupted ACL. A folder that has held mail or has other shares keeps its
-//! rights.
+//! A new folder is created together with the source's ACL. An existing folder keeps its rights,
+//! except for an unused default folder: every account has those from the start.
 
-use mailrook_admin_api::{AdminRequest, MailboxShare, ShareGrantee};
-use mailrook_migrate_formats::{AclEntry, Problem};
-use mailrook_migrate_mailbox::{Folder, Grantee, MailError};
+use std::collections::BTreeMap;
+
+use mailrook_admin_api::{AdminRequest, MailboxShare};
+use mailrook_migrate_formats::{AclEntry, ExportedAccounts, Problem};
+use mailrook_migrate_mailbox::{AccountMail, Folder, FolderShares, Grantee, MailError};
 use mailrook_types::{Address, MailboxName, Rights, Uid};
 
 use super::{Import, dry_run};
+use crate::report::Share;
 
 type Acl = Vec<(Grantee, Rights)>;
 
-/// Shares of an existing folder.
-#[derive(Default)]
-struct FolderShares {
-    /// Entries for users and `anyone`.
-    acl: Acl,
-    /// Entries for groups, which no source has.
-    groups: Acl,
+/// Meaning of the grantees in a Mailrook export. Other sources have only names.
+pub(super) struct Grantees {
+    /// Address that the exported account had.
+    owner: Option<Address>,
+    /// Current address of each account, if the export was made at this site; `None` if it is gone.
+    addresses: BTreeMap<Address, Option<Address>>,
+}
+
+impl Grantees {
+    pub(super) async fn load(
+        mail: &AccountMail,
+        accounts: &ExportedAccounts,
+    ) -> Result<Grantees, MailError> {
+        let addresses = match accounts.identities.is_empty() {
+            true => BTreeMap::new(),
+            false => mail.locate(accounts.identities.clone()).await?,
+        };
+        let owner = accounts.owner.clone();
+        Ok(Grantees { owner, addresses })
+    }
+
+    /// Returns the entry for the same people in a folder of `owner`, or the reason if there is none.
+    fn current(&self, entry: &AclEntry, owner: &Address) -> Result<(Grantee, Rights), String> {
+        let (grantee, rights) = parse_acl_entry(entry, owner)?;
+        match (&grantee, &self.owner) {
+            (Grantee::Anyone, Some(past)) if past.domain != owner.domain => {
+                Err(format!("it meant the users of {}", past.domain))
+            }
+            (Grantee::Anyone, _) => Ok((grantee, rights)),
+            (Grantee::User(user), _) => match self.addresses.get(user) {
+                Some(Some(current)) => Ok((Grantee::User(current.clone()), rights)),
+                Some(None) => Err("that account was removed after the export".to_owned()),
+                None => Ok((grantee, rights)),
+            },
+        }
+    }
 }
 
 impl Import<'_> {
-    /// Applies the source's ACL, or warns of what is left out. Returns the grantees that can read
-    /// the folder but not its source. `folder` is `None` in a dry run, if it does not exist.
-    pub(super) async fn import_acl(
-        &mut self,
-        name: &MailboxName,
-        folder: Option<&Folder>,
-        entries: &[AclEntry],
-    ) -> Result<Vec<String>, MailError> {
+    /// Translates the source's ACL, and warns of what is left out.
+    pub(super) fn source_acl(&mut self, name: &MailboxName, entries: &[AclEntry]) -> Acl {
         let owner = &self.arguments.address.to_lowercase();
         let mut source = Acl::new();
         for entry in entries {
-            match parse_acl_entry(entry, owner) {
+            match self.grantees.current(entry, owner) {
                 Ok((Grantee::User(user), _)) if user == *owner => {}
                 Ok((_, Rights::NONE)) => {}
                 Ok(entry) => source.push(entry),
                 Err(why) => self.warn_unshared(name, &entry.grantee, &why),
             }
         }
+        source
+    }
+
+    /// Creates a missing folder that has shares. Returns true if it did.
+    pub(super) async fn create_shared(
+        &self,
+        name: &MailboxName,
+        source: &Acl,
+    ) -> Result<bool, MailError> {
+        if source.is_empty() || self.arguments.dry_run || self.existing(name).is_some() {
+            return Ok(false);
+        }
+        self.mail.recreate_folder(name, source.clone()).await
+    }
+
+    /// Applies the source's ACL where that is allowed, and reports each entry. Returns the grantees
+    /// that can read the folder but not its source. `folder` is `None` in a dry run, if it does not
+    /// exist. `is_new` is the result of [`Import::create_shared`].
+    pub(super) async fn import_acl(
+        &mut self,
+        name: &MailboxName,
+        folder: Option<&Folder>,
+        source: Acl,
+        is_new: bool,
+    ) -> Result<Vec<String>, MailError> {
         let shares = match folder {
-            Some(folder) => self.read_shares(folder).await?,
+            Some(folder) => self.read_shares(folder, is_new).await?,
             None => FolderShares::default(),
         };
-        let added_readers = shares.readers_beyond(&source, owner);
-        let is_unused = folder.is_none_or(|folder| folder.uid_next == Uid::MIN);
-        let skipped = if source.is_empty() || !is_unused || !shares.is_subset(&source) {
+        let added_readers = shares.readers_beyond(&source, &self.arguments.address);
+        let is_default = |folder: &Folder| name.is_inbox() || folder.special_use.is_some();
+        let takes_acl = self.existing(name).is_none_or(is_default)
+            && folder.is_none_or(|folder| folder.uid_next == Uid::MIN)
+            && shares.is_subset(&source);
+        let skipped: Vec<(Grantee, String)> = if source.is_empty() || !takes_acl {
             let why = "an existing folder keeps its rights; use `mailrook share add --mailbox`";
-            let missing = source.into_iter().filter(|entry| !shares.grants(entry));
-            missing.map(|entry| (entry.0, why.to_owned())).collect()
+            let missing = source.iter().filter(|entry| !shares.grants(entry));
+            missing
+                .map(|entry| (entry.0.clone(), why.to_owned()))
+                .collect()
         } else if let Some(folder) = folder.filter(|_| !self.arguments.dry_run) {
-            self.mail.set_acl(folder, source).await?
+            self.mail.set_acl(folder, source.clone()).await?
         } else {
-            dry_run::unknown_grantees(&self.client, source).await?
+            dry_run::unknown_grantees(&self.client, source.clone()).await?
         };
-        for (grantee, why) in skipped {
-            self.warn_unshared(name, &grantee.to_string(), &why);
+        // Shares that are in place are listed too: an interrupted run may have printed nothing.
+        for (grantee, rights) in source {
+            let with = grantee.to_string();
+            match skipped.iter().find(|entry| entry.0 == grantee) {
+                Some((_, why)) => self.warn_unshared(name, &with, why),
+                None => self.report.shares.push(Share {
+                    folder: name.clone(),
+                    with,
+                    rights: rights.to_string(),
+                }),
+            }
         }
         Ok(added_readers)
+    }
+
+    /// Finds a folder that the account had before the import.
+    fn existing(&self, name: &MailboxName) -> Option<&Folder> {
+        (self.before.folders.iter()).find(|folder| folder.name == *name)
     }
 
     fn warn_unshared(&mut self, name: &MailboxName, grantee: &str, why: &str) {
@@ -67,8 +136,12 @@ impl Import<'_> {
         self.report.warn(Problem::new(name, reason));
     }
 
-    /// Reads a folder's shares, and warns of those of the whole account.
-    async fn read_shares(&mut self, folder: &Folder) -> Result<FolderShares, MailError> {
+    /// Reads the shares that a folder already had, and warns of those of the whole account.
+    async fn read_shares(
+        &mut self,
+        folder: &Folder,
+        is_new: bool,
+    ) -> Result<FolderShares, MailError> {
         let owner = &self.arguments.address;
         let call = AdminRequest::mailbox_shares(owner.clone(), Some(folder.name.to_string()));
         let (own, whole): (Vec<MailboxShare>, Vec<_>) = (self.client.send(call).await?)
@@ -78,51 +151,10 @@ impl Import<'_> {
             let reason = format!("the whole account is shared with {with}, imported mail included");
             self.report.warn(Problem::new(owner, reason));
         }
-        let mut shares = FolderShares::default();
-        if own.is_empty() {
-            return Ok(shares);
+        match is_new || own.is_empty() {
+            true => Ok(FolderShares::default()),
+            false => self.mail.shares(folder).await,
         }
-        // The listing does not tell groups from users, and this ACL omits the groups.
-        let users = self.mail.acl(folder).await?;
-        for share in own {
-            let rights = Rights::parse(&share.rights).unwrap_or(Rights::ALL);
-            let ShareGrantee::User(address) = share.with else {
-                shares.acl.push((Grantee::Anyone, rights));
-                continue;
-            };
-            let entry = (Grantee::User(address.to_lowercase()), rights);
-            match users.contains(&(Grantee::User(address), rights)) {
-                true => shares.acl.push(entry),
-                false => shares.groups.push(entry),
-            }
-        }
-        Ok(shares)
-    }
-}
-
-impl FolderShares {
-    fn is_subset(&self, source: &Acl) -> bool {
-        self.groups.is_empty() && self.acl.iter().all(|entry| source.contains(entry))
-    }
-
-    fn grants(&self, (grantee, rights): &(Grantee, Rights)) -> bool {
-        (self.acl.iter()).any(|entry| entry.0 == *grantee && entry.1.contains(*rights))
-    }
-
-    fn readers_beyond(&self, source: &Acl, owner: &Address) -> Vec<String> {
-        let reads_source = |grantee: &Grantee| {
-            let is_colleague =
-                matches!(grantee, Grantee::User(user) if user.domain == owner.domain);
-            source.iter().any(|(known, rights)| {
-                rights.exposes_mail()
-                    && (known == grantee || *known == Grantee::Anyone && is_colleague)
-            })
-        };
-        let unknown = self.acl.iter().filter(|entry| !reads_source(&entry.0));
-        (unknown.chain(&self.groups))
-            .filter(|entry| entry.1.exposes_mail())
-            .map(|entry| entry.0.to_string())
-            .collect()
     }
 }
 

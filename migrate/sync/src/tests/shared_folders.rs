@@ -5,7 +5,8 @@ use std::{fs, os::unix::fs::PermissionsExt};
 use mailrook_migrate_mailbox::Grantee;
 use mailrook_sieve_store::ScriptRef;
 use mailrook_store_api::{
-    meta::{PolicyKey, PolicyKind, PolicySubject},
+    DirectoryCalls,
+    meta::{NewAccount, PolicyKey, PolicyKind, PolicySubject, meta_command},
     namespaces::{NamespaceLayout, NamespacePolicy},
     policies,
     shard::{AccountOperation, NewMailbox},
@@ -250,4 +251,71 @@ async fn rollback_keeps_a_subfolder_of_a_shared_folder_private() {
         let has_guest = acl.iter().any(|entry| entry.identifier == COLLEAGUE);
         assert_eq!(has_guest, is_shared, "{folder}");
     }
+}
+
+#[tokio::test]
+#[ignore = "needs --system"]
+async fn mail_after_the_cutover_gains_no_reader() {
+    let server = Server::dovecot(2).unwrap();
+    let mut rig = Rig::imap_only(&server, 0).await;
+    let mut worker = rig.worker();
+    complete(worker.final_delta().await);
+    worker.release().await.unwrap();
+    let (mail, public) = (rig.mail(), vec![(Grantee::Anyone, Rights::READ)]);
+    mail.set_acl(&rig.folder("INBOX").await, public)
+        .await
+        .unwrap();
+    let mut client = rig.old_client().await;
+    client.create(b"Staff", None).await.unwrap();
+    client.set_acl(b"Staff", COLLEAGUE, "lr").await.unwrap();
+    append(&mut client, "Staff", [1]).await;
+    append(&mut client, "INBOX", [2]).await;
+
+    let notes = format!(
+        "{:?}",
+        complete(rig.worker().fetch_stragglers().await).notes
+    );
+    assert!(notes.contains("is in Late mail/INBOX"), "{notes}");
+    for (name, expected) in [
+        ("INBOX", (0, 1)),
+        ("Late mail/INBOX", (1, 0)),
+        ("Staff", (1, 1)),
+    ] {
+        let folder = rig.folder(name).await;
+        let shares = mail.acl(&folder).await.unwrap().len();
+        assert_eq!((folder.messages, shares), expected, "{name}");
+    }
+    complete(rig.worker().sync_back().await);
+    assert_eq!(contents(&rig.there().await), contents(&rig.here().await));
+}
+
+#[tokio::test]
+#[ignore = "needs --system"]
+async fn migration_lists_its_shares_and_grants_none_to_a_successor() {
+    let server = Server::dovecot(2).unwrap();
+    let mut rig = Rig::imap_only(&server, 0).await;
+    let mut client = rig.old_client().await;
+    client.set_acl(b"INBOX", COLLEAGUE, "lr").await.unwrap();
+    let share = complete(rig.worker().sync().await).shares.unwrap()[0].to_string();
+    assert_eq!(
+        share,
+        format!("ACL of \"INBOX\": shared with {COLLEAGUE} (lr)")
+    );
+    assert!(crate::SyncReport::is_share(&share));
+
+    let address = mailrook_types::Address::parse(COLLEAGUE).unwrap();
+    let remove = meta_command::remove_account(address.clone());
+    rig.cluster.write(remove).await.unwrap().unwrap();
+    let successor = meta_command::add_account(NewAccount {
+        address,
+        credential: None,
+        quota_storage_bytes: None,
+        quota_messages: None,
+    });
+    rig.cluster.write(successor).await.unwrap().unwrap();
+    client.set_acl(b"INBOX", COLLEAGUE, "lrs").await.unwrap();
+    let notes = format!("{:?}", complete(rig.worker().sync().await).notes);
+    assert!(notes.contains("user2@example.test is left out"), "{notes}");
+    let inbox = rig.folder("INBOX").await;
+    assert_eq!(rig.mail().acl(&inbox).await.unwrap(), []);
 }
