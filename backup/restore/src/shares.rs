@@ -4,7 +4,10 @@
 //! A recreated mailbox gets its shares back. For any other, a restore lists those that are missing,
 //! and adds no mail if the ACL has additional readers.
 
-use mailrook_admin_api::{AdminRequest, MailboxShare, PolicyState, RestoredSetting, ShareGrantee};
+use mailrook_admin_api::{
+    AdminRequest, MailboxShare, PolicyState, RestoredPolicy, RestoredSetting, RestoredSubject,
+    Secret, ShareGrantee, restore_calls,
+};
 use mailrook_store_api::{
     delegation::{AccountShares, Share},
     meta::{AccountRecord, PolicyKind, PolicySelection, PolicySubject, meta_list, meta_query},
@@ -30,6 +33,8 @@ pub(super) struct PastShares<'a> {
     names: CurrentNames,
     counterparts: Counterparts<'a>,
     grants: AccountShares,
+    /// ID of the owner in the backup.
+    owner: AccountId,
     /// Key of the owner as an [`Object`].
     object: String,
     /// Current address of the account that receives the mail.
@@ -53,6 +58,7 @@ impl<'a> PastShares<'a> {
             names,
             counterparts: Counterparts::load(restore)?,
             grants: past_grants(restore.directory, record.id)?,
+            owner: record.id,
             object: Object::Account(record).key(),
             destination: destination.clone(),
             account_readers: Vec::new(),
@@ -73,7 +79,9 @@ impl<'a> PastShares<'a> {
     ) -> Result<Vec<String>, RestoreError> {
         let mut readers = self.account_readers.clone();
         for entry in past.iter().filter(|entry| entry.rights.exposes_mail()) {
-            readers.extend(self.grantee(entry.grantee)?);
+            if !live.is_empty() && !self.is_replaced_group(entry.grantee)? {
+                readers.extend(self.grantee(entry.grantee)?);
+            }
         }
         let was_public = readers.contains(&ShareGrantee::Anyone);
         // A group may have members in other domains.
@@ -97,17 +105,18 @@ impl<'a> PastShares<'a> {
         let mut notes = Vec::new();
         for entry in past {
             let Some(grantee) = self.grantee(entry.grantee)? else {
-                notes.push(format!(
-                    "Share not restored: a grantee of {mailbox} was removed, or is `anyone` of \
-                     another domain."
-                ));
+                notes.extend(self.loss(mailbox, entry)?);
                 continue;
             };
             let grants =
                 |of: &MailboxShare| of.with == grantee && rights(of).contains(entry.rights);
             if !live.iter().any(grants) && grantee != ShareGrantee::User(self.destination.clone()) {
                 let command = share_command(&self.destination, &grantee, entry.rights, mailbox);
-                notes.push(format!("Share not restored; to grant it: {command}"));
+                let why = match self.changed_group(entry.grantee)? {
+                    Some(group) => format!(", because {group} is gone or has new members"),
+                    None => String::new(),
+                };
+                notes.push(format!("Share not restored{why}; to grant it: {command}"));
             }
         }
         notes.dedup();
@@ -158,6 +167,67 @@ impl<'a> PastShares<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Describes an entry that nobody can get; `None` if it had no effect in the backup either.
+    fn loss(&self, mailbox: &str, entry: &AclEntry) -> Result<Option<String>, RestoreError> {
+        let past = match self.grants.subject_of(entry.grantee) {
+            Some(PolicySubject::Account(id)) => {
+                let record = self.restore.directory.read(meta_query::account_by_id(id))?;
+                record.map(|record| record.address)
+            }
+            Some(PolicySubject::Alias(group)) => Some(group),
+            _ => None,
+        };
+        let (with, why) = match (past, entry.grantee) {
+            (Some(address), _) => (address.to_string(), "that address has a new owner"),
+            (None, AclGrantee::Anyone) => ("anyone".to_owned(), "it meant another domain"),
+            (None, _) => return Ok(None),
+        };
+        let rights = entry.rights;
+        Ok(Some(format!(
+            "Share not restored: {mailbox} for {with} ({rights}), because {why}."
+        )))
+    }
+
+    /// Returns the backed-up address of a group that is gone or has new members.
+    fn changed_group(&self, grantee: AclGrantee) -> Result<Option<Address>, RestoreError> {
+        match self.grants.subject_of(grantee) {
+            Some(PolicySubject::Alias(group)) if !self.counterparts.is_same_group(&group)? => {
+                Ok(Some(group))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// True if another alias may have taken a group's address. The record that gives a group its
+    /// random number in the owner's ACLs is removed with the alias.
+    fn is_replaced_group(&self, grantee: AclGrantee) -> Result<bool, RestoreError> {
+        let Some(group) = self.changed_group(grantee)? else {
+            return Ok(false);
+        };
+        let target = Some(RestoredSubject::Alias(self.names.address(&group)));
+        let referring = PolicySelection::Referring(PolicySubject::Alias(group));
+        let records = self
+            .restore
+            .directory
+            .list(meta_list::policies(referring))?;
+        let Some(record) = records.into_iter().find(|of| {
+            of.key.kind == PolicyKind::ACCOUNT_SHARE
+                && of.key.owner == PolicySubject::Account(self.owner)
+                && !of.key.name.is_empty()
+        }) else {
+            return Ok(true);
+        };
+        let policy = Box::new(RestoredPolicy {
+            kind: record.key.kind.0,
+            owner: RestoredSubject::Account(self.destination.clone()),
+            target,
+            name: record.key.name,
+            value: Secret::new(String::from_utf8_lossy(&record.value).into_owned()),
+        });
+        let compare = restore_calls::policy(self.destination.clone(), policy, false);
+        Ok(self.restore.server.send(compare)? != PolicyState::Unchanged)
     }
 
     /// Returns the grantee if it exists, and cannot be a successor.

@@ -1,6 +1,7 @@
 //! Mail that comes back from a backup: to a running server, and on a new machine.
 
 mod recreation;
+mod rights;
 
 use std::{collections::BTreeSet, fs, path::Path, process::Command};
 
