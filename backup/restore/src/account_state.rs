@@ -117,9 +117,10 @@ impl<'a> DirectoryState<'a> {
             if !entry.command.is_empty() {
                 time_ms = MetaStateMachine.log_time_at(time_ms, entry.time_ms, &entry.command);
                 let removed = match decode_log_command(&entry.command) {
-                    Ok(MetaCommand::RemoveAccount(address)) => {
-                        DirectoryState::of_view(&view).account(&address)?
-                    }
+                    Ok(
+                        MetaCommand::RemoveAccount(address)
+                        | MetaCommand::ReplaceAccount { address, .. },
+                    ) => DirectoryState::of_view(&view).account(&address)?,
                     _ => None,
                 };
                 let applied = MetaStateMachine.apply(&mut view, time_ms, &entry.command);

@@ -136,6 +136,7 @@ features! {
     LmtpSockets = 15, "LMTP to a Unix socket";
     PostmasterAliases = 15, "routing the postmaster's mail by aliases alone";
     EmptyAliases = 15, "keeping an alias that has lost its last target";
+    AccountReplacement = 15, "replacing an account with an alias";
 }
 
 impl Feature {

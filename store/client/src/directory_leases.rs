@@ -287,6 +287,7 @@ fn changes_leased_answers(command: &MetaCommand) -> bool {
             | MetaCommand::SetCatchAll { .. }
             | MetaCommand::AddAccount(_)
             | MetaCommand::RemoveAccount(_)
+            | MetaCommand::ReplaceAccount { .. }
             | MetaCommand::RenameAccount { .. }
             | MetaCommand::SetEnabled { .. }
             | MetaCommand::SetQuota { .. }

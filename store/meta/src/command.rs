@@ -460,6 +460,14 @@ pub enum MetaCommand {
         /// New verifier. That of an LDAP password cannot change.
         verifier: Vec<u8>,
     },
+    /// Removes an account, and makes its address an alias; if that is refused, does neither. Needs
+    /// [`Feature::AccountReplacement`](mailrook_types::Feature::AccountReplacement).
+    ReplaceAccount {
+        /// Address of the account.
+        address: Address,
+        /// Targets of the alias.
+        targets: Vec<Address>,
+    },
 }
 
 impl MetaCommand {
@@ -490,6 +498,7 @@ impl MetaCommand {
                 from.is_strictly_valid() && to.is_strictly_valid()
             }
             MetaCommand::AddAlias { address, targets }
+            | MetaCommand::ReplaceAccount { address, targets }
             | MetaCommand::RemoveAlias { address, targets } => {
                 address.is_strictly_valid() && targets.iter().all(Address::is_strictly_valid)
             }

@@ -80,6 +80,7 @@ impl MetaCommand {
             }
             Self::CompareAndPutSetting { .. } => Feature::ConditionalSettings,
             Self::RenewCredential { .. } => Feature::PasswordRenewal,
+            Self::ReplaceAccount { .. } => Feature::AccountReplacement,
         }
     }
 }

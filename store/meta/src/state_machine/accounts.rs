@@ -94,6 +94,18 @@ impl CommandHandler<'_, '_> {
         Ok(MetaReply::Removed(Box::new(record)))
     }
 
+    pub(super) fn replace_account(
+        &mut self,
+        address: Address,
+        targets: Vec<Address>,
+    ) -> HandlerResult {
+        self.atomically(|handler| {
+            let removed = handler.remove_account(address.clone())?;
+            handler.add_alias(address, targets)?;
+            Ok(removed)
+        })
+    }
+
     pub(super) fn confirm_removal(&mut self, account: AccountId) -> MetaReply {
         delete(self.view, key::removal(account));
         MetaReply::Done

@@ -171,6 +171,9 @@ impl CommandHandler<'_, '_> {
             MetaCommand::SetCatchAll { domain, target } => self.set_catch_all(domain, target),
             MetaCommand::AddAccount(new) => self.add_account(new, AccountHome::Here),
             MetaCommand::RemoveAccount(address) => self.remove_account(address),
+            MetaCommand::ReplaceAccount { address, targets } => {
+                self.replace_account(address, targets)
+            }
             MetaCommand::RenameAccount { from, to } => self.rename_account(from, to),
             MetaCommand::SetEnabled { address, enabled } => self.set_enabled(address, enabled),
             MetaCommand::SetQuota {

@@ -11,6 +11,7 @@ pub(super) fn may_revoke(command: &MetaCommand) -> bool {
     matches!(
         command,
         MetaCommand::RemoveAccount(_)
+            | MetaCommand::ReplaceAccount { .. }
             | MetaCommand::SetEnabled { .. }
             | MetaCommand::PutCredential { .. }
             | MetaCommand::RemoveCredential { .. }

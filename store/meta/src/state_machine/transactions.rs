@@ -39,20 +39,32 @@ impl CommandHandler<'_, '_> {
         &mut self,
         transaction: Transaction,
     ) -> Result<Result<TransactionEffects, MetaRefusal>, KvError> {
+        let applied = self.atomically(|handler| {
+            let mut effects = TransactionEffects::default();
+            for edit in transaction.0 {
+                handler.apply_edit(edit, &mut effects)?;
+            }
+            Ok(effects)
+        });
+        match applied {
+            Ok(effects) => Ok(Ok(effects)),
+            Err(HandlerError::Refused(refusal)) => Ok(Err(refusal)),
+            Err(HandlerError::Failed(error)) => Err(error),
+        }
+    }
+
+    /// Runs `change`, and keeps its writes only if it succeeds.
+    pub(super) fn atomically<T>(
+        &mut self,
+        change: impl FnOnce(&mut CommandHandler<'_, '_>) -> Result<T, HandlerError>,
+    ) -> Result<T, HandlerError> {
         let base: &dyn ReadView = &*self.view;
         let mut view = WriteOverlay::new(base);
         let mut handler = CommandHandler {
             view: &mut view,
             now: self.now,
         };
-        let mut effects = TransactionEffects::default();
-        for edit in transaction.0 {
-            match handler.apply_edit(edit, &mut effects) {
-                Ok(_) => {}
-                Err(HandlerError::Refused(refusal)) => return Ok(Err(refusal)),
-                Err(HandlerError::Failed(error)) => return Err(error),
-            }
-        }
+        let output = change(&mut handler)?;
         let batch = view.into_batch();
         for (space, key, write) in batch.into_writes() {
             match write {
@@ -60,7 +72,7 @@ impl CommandHandler<'_, '_> {
                 WriteOp::Delete => self.view.delete(space, key),
             }
         }
-        Ok(Ok(effects))
+        Ok(output)
     }
 
     fn apply_edit(

@@ -415,3 +415,15 @@ fn ldap_credential() {
         Feature::ForeignPasswords
     );
 }
+
+#[test]
+fn account_replacement_keeps_its_format() {
+    let [address, target] = ["a@b.test", "c@b.test"].map(|text| Address::parse(text).unwrap());
+    let targets = vec![target];
+    let command = MetaCommand::ReplaceAccount { address, targets };
+    assert_eq!(
+        hex(&command.encode()),
+        "003e086140622e7465737401086340622e74657374"
+    );
+    assert_eq!(command.required_feature().level(), 15);
+}
