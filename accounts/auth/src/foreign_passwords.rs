@@ -11,7 +11,7 @@ use std::{
 };
 
 use mailrook_net::BlockingPool;
-use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError, meta::meta_query};
+use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_types::{AccountId, Feature, Timestamp};
 use parking_lot::Mutex;
 use tokio::time::sleep;
@@ -93,10 +93,10 @@ impl ForeignPasswords {
         renewals.entry(account).or_default().try_spend(now);
     }
 
-    /// True if some login needs the plaintext password. SCRAM must not be offered then: clients
-    /// prefer it, and choose the mechanism before they send the user name.
+    /// True if the site has passwords checked in LDAP or at a back end, which needs the plaintext.
+    /// SCRAM is then not offered by default: clients choose it before they send the user name.
     pub fn needs_plaintext(&self) -> bool {
-        self.needs_plaintext.load(Ordering::Relaxed)
+        self.ldap.is_some() || self.needs_plaintext.load(Ordering::Relaxed)
     }
 
     /// Keeps [`ForeignPasswords::needs_plaintext`] up to date, so that connections need not query
@@ -126,8 +126,9 @@ impl ForeignPasswords {
             }
             self.has_level.store(true, Ordering::Relaxed);
         }
-        directory
-            .read(meta_query::needs_plaintext_passwords())
-            .await
+        let backends = directory.backends().await?;
+        Ok(backends
+            .iter()
+            .any(|of| of.is_in_use() && of.backend.takes_logins()))
     }
 }

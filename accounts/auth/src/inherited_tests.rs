@@ -18,6 +18,7 @@ use mailrook_store_api::{
         CredentialScope::{self, Browser, Imap, Jmap, Pop3, Smtp},
         ExternalHome, MetaCommand, MetaReply, NewAccount,
     },
+    restored_accounts,
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{Address, Domain};
@@ -219,7 +220,6 @@ async fn the_first_login_upgrades_a_hash_and_ends_no_session() {
         before.credentials[0].verifier,
         format!("3 {HASH}").as_bytes()
     );
-    assert!(!site.offers_scram().await);
     assert_eq!(site.log_in(Imap, "wrong").await, Err(Credentials));
     assert_eq!(site.ann().await, before);
 
@@ -277,7 +277,10 @@ async fn convert_in_an_idle_pool(site: &Site) {
 async fn in_a_login_storm_a_verified_password_is_cached_and_converted_later() {
     let (site, _occupied) = with_pending_conversion().await;
     for is_converted in [false, true] {
-        assert_eq!(site.offers_scram().await, is_converted);
+        assert_eq!(
+            site.ann().await.credentials[0].foreign().is_none(),
+            is_converted
+        );
         assert_eq!(site.log_in(Imap, "ﬁle").await, Ok(()));
         assert_eq!(site.log_in(Imap, "wrong").await, Err(Unavailable));
         convert_in_an_idle_pool(&site).await;
@@ -335,7 +338,7 @@ async fn only_memory_hard_hashes_use_the_narrow_pool() {
 }
 
 #[tokio::test]
-async fn a_disabled_account_neither_logs_in_nor_rules_out_scram() {
+async fn imported_hash_logs_in_only_while_its_account_is_enabled() {
     let site = Site::with_ann(import_hash("main", HASH).ok(), AccountHome::Here).await;
     let enable = |enabled| MetaCommand::SetEnabled {
         address: address(ANN),
@@ -343,11 +346,70 @@ async fn a_disabled_account_neither_logs_in_nor_rules_out_scram() {
     };
     change(&site.cluster, enable(false)).await;
     assert_eq!(site.log_in(Imap, "ﬁle").await, Err(Credentials));
-    assert!(site.offers_scram().await);
     change(&site.cluster, enable(true)).await;
-    assert!(!site.offers_scram().await);
-    change(&site.cluster, MetaCommand::RemoveAccount(address(ANN))).await;
-    assert!(site.offers_scram().await);
+    assert_eq!(site.log_in(Imap, "ﬁle").await, Ok(()));
+}
+
+#[tokio::test]
+async fn site_and_not_an_imported_hash_decides_about_scram() {
+    for (home, by_default) in [(AccountHome::Here, true), (at_old(), false)] {
+        let mut site = Site::with_ann(import_hash("main", HASH).ok(), home).await;
+        assert_eq!(site.offers_scram().await, by_default);
+        Arc::make_mut(&mut site.services.config).scram = Some(!by_default);
+        assert_eq!(site.offers_scram().await, !by_default);
+    }
+}
+
+#[tokio::test]
+async fn bound_master_survives_a_rename_and_a_restore_but_has_no_successor() {
+    let site = Site::with_ann(Some(main_password("own")), AccountHome::Here).await;
+    let cluster = &site.cluster;
+    let id_of = async |user: &str| {
+        cluster
+            .login_account(user)
+            .await
+            .unwrap()
+            .unwrap()
+            .record
+            .id
+    };
+    let add = |user: &str| {
+        MetaCommand::AddAccount(NewAccount {
+            address: address(user),
+            credential: Some(main_password("secret")),
+            quota_storage_bytes: None,
+            quota_messages: None,
+        })
+    };
+    let assert_master = async |master: &str, expected: bool| {
+        for message in [
+            format!("{ANN}\0{master}\0secret"),
+            format!("\0{ANN}*{master}\0secret"),
+        ] {
+            let start = LoginDriver::start("PLAIN", Some(message.as_bytes()), site.context(Imap));
+            assert_eq!(outcome(start.await.1).is_ok(), expected, "{message:?}");
+        }
+    };
+    let (from, to) = (address("u@a.test"), address("w@a.test"));
+    let id = id_of("u@a.test").await;
+    let bindings = crate::MasterBindings::read(cluster).await.unwrap();
+    assert!(bindings.replace(&from, Some(id), cluster).await.unwrap());
+    let stored = cluster.text_setting("master-bindings").await.unwrap();
+    assert_eq!(stored, Some(format!("{{\"u@a.test\":{}}}", id.0)));
+
+    change(cluster, MetaCommand::RenameAccount { from, to }).await;
+    change(cluster, add("u@a.test")).await;
+    assert_master("w@a.test", true).await;
+    assert_master("u@a.test", false).await;
+    change(cluster, MetaCommand::RemoveAccount(address("w@a.test"))).await;
+    change(cluster, add("w@a.test")).await;
+    assert_master("u@a.test", false).await;
+    assert_master("w@a.test", false).await;
+    let restored = id_of("w@a.test").await;
+    restored_accounts::link(cluster, id, restored)
+        .await
+        .unwrap();
+    assert_master("w@a.test", true).await;
 }
 
 #[tokio::test]
@@ -394,7 +456,6 @@ async fn wrong_guesses_are_throttled_while_the_back_end_is_down() {
 async fn a_password_is_still_learned_after_the_cutover() {
     let site = Site::with_ann(None, at_old()).await;
     site.cut_over().await;
-    assert!(!site.offers_scram().await);
     let remove = || MetaCommand::RemoveBackend("old".to_owned());
     let reply = site.cluster.command(remove()).await.unwrap();
     assert!(matches!(reply, MetaReply::Refused(why) if why.to_string().contains(ANN)));

@@ -40,6 +40,7 @@ mod ldap_logins;
 mod login;
 mod login_confirmation;
 mod login_history;
+mod master_bindings;
 mod master_login;
 mod oidc;
 mod oidc_grant;
@@ -99,6 +100,7 @@ pub use login::{
 };
 pub use login_confirmation::confirm_login;
 pub use login_history::{AccountLogins, LoginHistory, LoginRecord, account_logins};
+pub use master_bindings::MasterBindings;
 pub use master_login::MasterGrant;
 pub use oidc::{SIGN_ON_TIMEOUT, SignOnFailure, SignOnReturn, SignOnSession, SingleSignOn};
 pub use pending_conversions::convert_passwords;

@@ -222,8 +222,9 @@ impl LoginServices {
         password_permitted: bool,
     ) -> impl Iterator<Item = &'static str> + use<> {
         let needs_plaintext = self.foreign_passwords.needs_plaintext();
+        let offers_scram = self.config.scram.unwrap_or(!needs_plaintext);
         Mechanism::offered(bindings, self.tokens.is_some())
-            .filter(move |mechanism| !(needs_plaintext && mechanism.is_scram()))
+            .filter(move |mechanism| offers_scram || !mechanism.is_scram())
             .map(Mechanism::name)
             .filter(move |_| password_permitted)
     }
@@ -348,8 +349,13 @@ impl LoginDriver {
                     }
                     return LoginStep::Challenge(challenge);
                 }
-                SaslStep::Lookup(name) => {
-                    let name = self.find_master(name, logins);
+                SaslStep::Lookup(mut name) => {
+                    if master_login::is_enabled(self.scope, logins) {
+                        name = match Box::pin(self.find_master(name, logins, directory)).await {
+                            Ok(name) => name,
+                            Err(failure) => return LoginStep::Failed(failure),
+                        };
+                    }
                     self.update_attempt(|attempt| attempt.with_account(login_name_hash(&name)));
                     self.user = Some(name.as_str().into());
                     self.looked_up_at = Some(tokio::time::Instant::now());
@@ -527,16 +533,24 @@ impl LoginDriver {
     }
 
     /// Returns the login name to authenticate: for a master login, the master user's name.
-    fn find_master(&mut self, name: String, logins: &LoginServices) -> String {
-        if master_login::is_master(&name, self.scope, logins) {
+    async fn find_master(
+        &mut self,
+        name: String,
+        logins: &LoginServices,
+        directory: &dyn AccountDirectory,
+    ) -> Result<String, LoginFailure> {
+        if self.exchange.has_other_authzid()
+            && master_login::may_be_master(&name, logins, directory).await?
+        {
             self.acts_as = self.exchange.take_authzid().map(Box::from);
         } else if self.exchange.is_by_password()
-            && let Some((user, master)) = master_login::split_name(&name, self.scope, logins)
+            && let Some((user, master)) = master_login::split_name(&name, logins)
+            && master_login::may_be_master(&master, logins, directory).await?
         {
             self.acts_as = Some(user.into());
-            return master;
+            return Ok(master);
         }
-        name
+        Ok(name)
     }
 
     /// Converts a successful master login into a login as the requested user.

@@ -14,7 +14,7 @@ use mailrook_store_api::{
 use mailrook_types::{AccountId, Address};
 
 use crate::{
-    LoggedInUser, LoginFailure, LoginServices, LoginStep, account_of_ldap_master,
+    LoggedInUser, LoginFailure, LoginServices, LoginStep, MasterBindings, account_of_ldap_master,
     log_refused_login_as,
     login::{account_of_ldap_name, log_unavailable},
 };
@@ -37,42 +37,63 @@ impl MasterGrant {
     }
 }
 
-/// True if the login name belongs to a master, and the protocol supports master logins.
-pub(crate) fn is_master(name: &str, scope: CredentialScope, logins: &LoginServices) -> bool {
+/// True if the node has masters, and the protocol supports their logins.
+pub(crate) fn is_enabled(scope: CredentialScope, logins: &LoginServices) -> bool {
+    !logins.config.masters.is_empty()
+        && matches!(scope, CredentialScope::Imap | CredentialScope::Pop3)
+}
+
+/// True if the login name is listed, or belongs to a master. [`act_as`] has the last word.
+pub(crate) async fn may_be_master(
+    name: &str,
+    logins: &LoginServices,
+    directory: &dyn AccountDirectory,
+) -> Result<bool, LoginFailure> {
     let is_listed = |name: Address| {
         let mut masters = logins.config.masters.iter();
         masters.any(|master| master.to_lowercase() == name.to_lowercase())
     };
-    !logins.config.masters.is_empty()
-        && matches!(scope, CredentialScope::Imap | CredentialScope::Pop3)
-        && Address::parse(name).is_ok_and(is_listed)
+    if Address::parse(name).is_ok_and(is_listed) {
+        return Ok(true);
+    }
+    let unavailable = |error: StoreError| log_unavailable(&error);
+    let Some(account) = directory.login_account(name).await.map_err(unavailable)? else {
+        return Ok(false);
+    };
+    is_master(&account.record, logins, directory)
+        .await
+        .map_err(unavailable)
 }
 
-/// Splits `user*master` into two complete names; `None` unless the second names a master user.
-pub(crate) fn split_name(
-    name: &str,
-    scope: CredentialScope,
-    logins: &LoginServices,
-) -> Option<(String, String)> {
+/// Splits `user*master` into two complete names.
+pub(crate) fn split_name(name: &str, logins: &LoginServices) -> Option<(String, String)> {
     let complete = |name: &str| match &logins.config.default_domain {
         Some(domain) if !name.contains('@') => format!("{name}@{domain}"),
         _ => name.to_owned(),
     };
     let (user, master) = name.rsplit_once(SEPARATOR)?;
-    let master = complete(master);
-    is_master(&master, scope, logins).then(|| (complete(user), master))
+    Some((complete(user), complete(master)))
 }
 
-/// True if `login.masters` has the account's address or its present LDAP login name. A cached name
-/// may be outdated, and its former account is not protected from lesser administrators.
-async fn is_listed_account(
+/// True if an entry of `login.masters` is bound to the account, or is not bound yet and has its
+/// address or present LDAP login name. A cached name may be outdated.
+async fn is_master(
     master: &AccountRecord,
     logins: &LoginServices,
     directory: &dyn AccountDirectory,
 ) -> Result<bool, StoreError> {
+    let bindings = MasterBindings::read(directory).await?;
+    let mut unbound = Vec::new();
     for listed in &logins.config.masters {
-        let listed = directory.canonical_address(listed).await?;
-        if listed.to_lowercase() == master.address.to_lowercase() {
+        let is_match = if bindings.contains(listed) {
+            let bound = bindings.account(listed, directory).await?;
+            bound.is_some_and(|record| record.id == master.id)
+        } else {
+            unbound.push(listed);
+            let listed = directory.canonical_address(listed).await?;
+            listed.to_lowercase() == master.address.to_lowercase()
+        };
+        if is_match {
             return Ok(true);
         }
     }
@@ -80,7 +101,7 @@ async fn is_listed_account(
         return Ok(false);
     };
     let (domain, tables) = (logins.config.default_domain.as_ref(), &*ldap.names.tables);
-    for listed in &logins.config.masters {
+    for listed in unbound {
         let found = Box::pin(account_of_ldap_master(listed, domain, tables, directory)).await?;
         if found.is_some_and(|record| record.id == master.id) {
             return Ok(true);
@@ -103,7 +124,7 @@ pub(crate) async fn act_as(
         log_refused_login_as(protocol, client, Some(&name), reason);
         LoginStep::Failed(LoginFailure::Credentials)
     };
-    match is_listed_account(master, logins, directory).await {
+    match is_master(master, logins, directory).await {
         Ok(true) => {}
         Ok(false) => return refuse("master login by an account that is not listed"),
         Err(error) => return LoginStep::Failed(log_unavailable(&error)),

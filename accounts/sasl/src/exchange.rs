@@ -389,6 +389,15 @@ impl SaslExchange {
         }
     }
 
+    /// True if [`SaslExchange::take_authzid`] would return an identity.
+    pub fn has_other_authzid(&self) -> bool {
+        match &self.state {
+            State::PasswordCredentials(_, names, _) => !names.is_authorized(),
+            State::ScramCredentials(first) => !first.names.is_authorized(),
+            _ => false,
+        }
+    }
+
     /// Continues with the passwords from the directory; `None` if the user does not exist or may
     /// not log in here.
     pub fn provide_credentials(&mut self, found: Option<AccountPasswords>) -> SaslStep {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mailrook_account_sync::service::has_synced_accounts;
 use mailrook_admin_api::{Finding, Severity, Subsystem};
-use mailrook_admin_server::account_of_ldap_master;
+use mailrook_admin_server::{MasterBindings, account_of_ldap_master};
 use mailrook_config::{AgreementScope, Config};
 use mailrook_store_api::{
     AccountDirectory, SharedTables, StoreError,
@@ -65,8 +65,15 @@ impl LoginSettings {
                           `mailrook account unlink --all`, and set the accounts' passwords.";
             add(Subsystem::Ldap, found, advice.to_owned());
         }
+        let bindings = MasterBindings::read(directory).await?;
         for master in &self.masters {
-            if let Some((cause, command)) = self.obstacle_of(master, directory, tables).await? {
+            if let Some((found, advice)) =
+                self.outdated(master, &bindings, directory, tables).await?
+            {
+                add(Subsystem::Configuration, found, advice);
+            } else if let Some((cause, command)) =
+                self.obstacle_of(master, directory, tables).await?
+            {
                 let found = format!("The master {master} cannot log in: {cause}.");
                 let advice = format!(
                     "Run `mailrook {command}`, or remove the address from login.masters and restart."
@@ -86,6 +93,43 @@ impl LoginSettings {
             add(Subsystem::Configuration, found, advice);
         }
         Ok(problems)
+    }
+
+    /// Describes an entry that no longer names the account that it is bound to, with advice.
+    async fn outdated(
+        &self,
+        entry: &Address,
+        bindings: &MasterBindings,
+        directory: &dyn AccountDirectory,
+        tables: &dyn SharedTables,
+    ) -> Result<Option<(String, String)>, StoreError> {
+        if !bindings.contains(entry) {
+            return Ok(None);
+        }
+        let rebind = format!(
+            "To make a new owner of the address a master, run `mailrook admin master {entry}`."
+        );
+        let Some(bound) = bindings.account(entry, directory).await? else {
+            return Ok(Some((
+                format!("The master {entry} cannot log in: its account was removed."),
+                format!("Remove the address from login.masters and restart. {rebind}"),
+            )));
+        };
+        let named = match directory.login_account(&entry.to_string()).await? {
+            Some(account) => Some(account.record.id),
+            None => {
+                let domain = self.default_domain.as_ref();
+                let by_name = account_of_ldap_master(entry, domain, tables, directory).await?;
+                by_name.map(|record| record.id)
+            }
+        };
+        Ok((named != Some(bound.id)).then(|| {
+            let now = &bound.address;
+            (
+                format!("The master {entry} was renamed, and now logs in as {now}."),
+                format!("List {now} in login.masters instead, and restart. {rebind}"),
+            )
+        }))
     }
 
     /// Returns the reason why a master cannot log in, with the command that removes it.
@@ -318,6 +362,40 @@ mod tests {
         change(&cluster, disable).await;
         let text = found(&cluster, &config).await;
         assert!(text.contains("account enable u@a.test"), "{text}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn renamed_or_removed_master_is_reported_despite_a_successor() {
+        let (cluster, masters) = (MemoryCluster::new(), "[login]\nmasters = [\"U@a.test\"]");
+        change(&cluster, MetaCommand::AddDomain(user().domain)).await;
+        change(&cluster, add_user(Some(Credential::ldap("id")))).await;
+        let record = cluster.account_by_address(&user()).await.unwrap().unwrap();
+        let bindings = MasterBindings::read(&cluster).await.unwrap();
+        assert!(
+            bindings
+                .replace(&user(), Some(record.id), &cluster)
+                .await
+                .unwrap()
+        );
+        assert_eq!(found(&cluster, masters).await, "");
+
+        let to = Address::parse("v@a.test").unwrap();
+        change(
+            &cluster,
+            MetaCommand::RenameAccount {
+                from: user(),
+                to: to.clone(),
+            },
+        )
+        .await;
+        change(&cluster, add_user(Some(Credential::ldap("other")))).await;
+        assert!(
+            found(&cluster, masters)
+                .await
+                .contains("logs in as v@a.test")
+        );
+        change(&cluster, MetaCommand::RemoveAccount(to)).await;
+        assert!(found(&cluster, masters).await.contains("was removed"));
     }
 
     #[tokio::test(start_paused = true)]
