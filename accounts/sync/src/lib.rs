@@ -14,6 +14,7 @@ mod plan;
 mod reconcile;
 mod rename;
 mod report;
+mod reuse;
 pub mod service;
 mod state;
 #[cfg(test)]
@@ -28,4 +29,5 @@ pub use report::{
     CHANGES_LISTED_MAX, Change, ChangeKind, Outcome, PROBLEMS_LISTED_MAX, Problem, Progress,
     SyncReport,
 };
+pub use reuse::{AddressClaim, AddressGuard};
 pub use unlink::unlink;

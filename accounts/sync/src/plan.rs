@@ -47,6 +47,8 @@ pub(crate) struct Plan {
     pub(crate) accounts: Vec<Step>,
     /// Steps for groups, which need the IDs of the new accounts.
     pub(crate) groups: Vec<Step>,
+    /// Addresses that the steps take away. The caller of `plan` sets them.
+    pub(crate) vacated: Vec<Address>,
     /// Accounts that are renamed into another domain.
     pub(crate) leaving_domain: Vec<AccountId>,
     pub(crate) problems: Vec<Problem>,

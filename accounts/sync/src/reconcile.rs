@@ -11,6 +11,7 @@ use crate::{
     Outcome, Problem, Progress, RenameServices, SyncOptions, SyncReport,
     apply::Applier,
     plan::{Objection, Plan, plan},
+    reuse,
     state::{Account, DirectoryState, read_epoch},
 };
 
@@ -38,6 +39,9 @@ pub async fn reconcile(
                 report.add_changes(step.changes);
             }
             return stop_for(plan.objection, &mut report);
+        }
+        if let Some(guard) = &renames.guard {
+            guard.record_owners(plan.vacated).await?;
         }
         progress.begin(plan.accounts.len() + plan.groups.len());
         let mut applier = Applier {
@@ -157,16 +161,38 @@ async fn prepare(
     if (state.accounts.values()).any(|account| account.record.home_epoch != 0) {
         state.migrating.extend(renames.migrating().await?);
     }
-    // A large plan takes long enough to delay the renewal of the caller's lease.
-    let options = options.clone();
-    let planning = tokio::task::spawn_blocking(move || {
-        let plan = plan(&state, &snapshot, &options);
-        (snapshot, plan)
-    });
-    let failed = |error| Outcome::Failed(format!("cannot compute the changes: {error}"));
-    let (snapshot, plan) = planning.await.map_err(failed)?;
+    let (snapshot, plan) = plan_around_holds(state, snapshot, renames, options).await?;
     report.skipped = plan.skipped;
     Ok((epoch, snapshot, plan))
+}
+
+/// Computes a plan that gives out no address that is held back.
+async fn plan_around_holds(
+    mut state: DirectoryState,
+    mut snapshot: Snapshot,
+    renames: &RenameServices,
+    options: &SyncOptions,
+) -> Result<(Snapshot, Plan), Outcome> {
+    loop {
+        // A large plan takes long enough to delay the renewal of the caller's lease.
+        let options = options.clone();
+        let planning = tokio::task::spawn_blocking(move || {
+            let mut plan = plan(&state, &snapshot, &options);
+            plan.vacated = reuse::vacated(&plan, &state);
+            let claims = reuse::claims(&plan, &state);
+            ((state, snapshot), plan, claims)
+        });
+        let failed = |error| Outcome::Failed(format!("cannot compute the changes: {error}"));
+        let (inputs, planned, claims) = planning.await.map_err(failed)?;
+        (state, snapshot) = inputs;
+        let known = state.held_addresses.len();
+        if let Some(guard) = &renames.guard {
+            state.held_addresses.extend(guard.holds(claims).await?);
+        }
+        if state.held_addresses.len() == known {
+            return Ok((snapshot, planned));
+        }
+    }
 }
 
 /// Returns the entry IDs of the enabled accounts that the snapshot lacks.

@@ -6,6 +6,8 @@ use futures::future::try_join_all;
 use mailrook_store_api::{Mailstore, RevokedDomainAccess, StoreError, StoreFuture};
 use mailrook_types::{AccountId, Feature};
 
+use crate::AddressGuard;
+
 /// Number of accounts whose shares are revoked concurrently.
 const CONCURRENCY: usize = 16;
 
@@ -16,6 +18,7 @@ type MigrationList = dyn Fn() -> StoreFuture<'static, Vec<AccountId>> + Send + S
 pub struct RenameServices {
     mailstore: Arc<dyn Mailstore>,
     migrating: Arc<MigrationList>,
+    pub(crate) guard: Option<Arc<dyn AddressGuard>>,
 }
 
 impl RenameServices {
@@ -27,12 +30,22 @@ impl RenameServices {
         RenameServices {
             mailstore,
             migrating: Arc::new(migrating),
+            guard: None,
         }
     }
 
     /// Creates the services for a cluster with no migrations in progress.
     pub fn without_migrations(mailstore: Arc<dyn Mailstore>) -> RenameServices {
         RenameServices::new(mailstore, || Box::pin(async { Ok(Vec::new()) }))
+    }
+
+    /// Adds the guard against the reuse of addresses.
+    #[must_use]
+    pub fn with_guard(self, guard: Arc<dyn AddressGuard>) -> RenameServices {
+        RenameServices {
+            guard: Some(guard),
+            ..self
+        }
     }
 
     pub(crate) async fn has_feature(&self, feature: Feature) -> Result<bool, StoreError> {

@@ -45,6 +45,8 @@ pub(crate) struct DirectoryState {
     pub(crate) nested_restrictions: HashMap<Address, HashMap<String, Restriction>>,
     /// IDs of the disabled entries that the snapshot lacks. The caller of `read` sets them.
     pub(crate) disabled_outside_filter: HashSet<String>,
+    /// Addresses that must not get a new owner, with the reasons. The caller of `read` sets them.
+    pub(crate) held_addresses: BTreeMap<Address, String>,
     /// True if the cluster has `Feature::ExtendedLdapSync`. The caller of `read` sets it.
     pub(crate) has_extended_sync: bool,
 }

@@ -78,6 +78,7 @@ operations! {
             targets: [Target::Site];
             audit: true;
             subject: Some(domain.to_string());
+            deadline: Some(crate::lifecycle::SEARCH_DEADLINE);
         }
 
         /// Shows the characters that start a subaddress.
@@ -501,14 +502,22 @@ operations! {
         }
 
         /// Removes an account with its mail.
-        AccountRemove { address: Address } => {
+        AccountRemove {
+            address: Address,
+            /// Targets of an alias that takes over the address in the same step.
+            #[serde(default, skip_serializing_if = "Vec::is_empty")]
+            alias_to: Vec<Address>,
+        } => {
             operation: write "account-remove" in Accounts;
             call: account_remove -> AccountInfo;
             reply: Account { account, .. } => account;
             permission: Manage;
-            targets: [Target::Subject(address)];
+            targets: Target::Subject(address).and(alias_to.iter().map(Target::Destination));
             audit: true;
-            subject: Some(address.to_string());
+            subject: Some(match alias_to.is_empty() {
+                true => address.to_string(),
+                false => format!("{address}: {}", some(alias_to)),
+            });
         }
 
         /// Changes an account's address.
@@ -1836,6 +1845,9 @@ operations! {
             targets: Vec<Address>,
             #[serde(default)]
             keep_copy: bool,
+            /// True to suspend a disabled account's remote targets, which otherwise get its mail.
+            #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+            suspend: bool,
         } => {
             operation: write "forward-set" in Sieve;
             call: forward_set -> (Box<AccountSieveInfo>, bool);

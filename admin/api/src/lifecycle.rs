@@ -1,9 +1,14 @@
 //! Alias domains, renames that keep the old name, and offboarding.
 
+use std::time::Duration;
+
 use mailrook_types::{Address, Domain};
 use serde::{Deserialize, Serialize};
 
 use crate::{AccountInfo, SessionsEnded, Target, operation::operations};
+
+/// Timeout of a change that reads all accounts. Without one, a disconnect would interrupt it.
+pub(crate) const SEARCH_DEADLINE: Duration = Duration::from_secs(3600);
 
 operations! {
     command: "lifecycle" => Lifecycle;
@@ -33,6 +38,7 @@ operations! {
             audit: true;
             subject: Some(alias.to_string());
             log_name: "domain-alias-remove";
+            deadline: Some(SEARCH_DEADLINE);
         }
 
         /// Describes a rename without changing anything.
@@ -103,6 +109,31 @@ operations! {
                 Some(parts.join(", "))
             };
             log_name: "account-offboard";
+            deadline: Some(SEARCH_DEADLINE);
+        }
+
+        /// Lets an address get a new owner although rules, redirects or settings still name it.
+        AddressRelease { address: Address } => {
+            operation: write "address-release" in Accounts;
+            call: address_release -> String;
+            top_level_reply: Noted { note, .. } => note;
+            permission: Manage;
+            targets: [Target::Subject(address)];
+            audit: true;
+            subject: Some(address.to_string());
+            log_name: "address-release";
+        }
+
+        /// Binds an entry of `login.masters` to the account that now has its address.
+        MasterBind { address: Address } => {
+            operation: write "master-bind" in Accounts;
+            call: master_bind -> String;
+            top_level_reply: Noted { note, .. } => note;
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: Some(address.to_string());
+            log_name: "master-bind";
         }
 
         /// Describes the settings that depend on these accounts and aliases.
@@ -121,6 +152,7 @@ operations! {
             audit: false;
             subject: addresses.first().map(ToString::to_string);
             log_name: "address-settings";
+            deadline: None;
         }
 
         /// Describes the settings and forwardings that depend on this domain.
@@ -133,6 +165,7 @@ operations! {
             audit: false;
             subject: Some(domain.to_string());
             log_name: "domain-settings";
+            deadline: None;
         }
     }
 }
@@ -143,10 +176,10 @@ operations! {
 #[serde(deny_unknown_fields)]
 pub struct OffboardingRequest {
     pub address: Address,
-    /// Addresses to forward new mail to; an empty list turns forwarding off.
+    /// Addresses to forward new mail to. Without any, only those of an earlier offboarding stay.
     #[serde(default)]
     pub forward_to: Vec<Address>,
-    /// Text of the auto-reply; `None` turns it off.
+    /// Text of the auto-reply. Without it, only that of an earlier offboarding stays.
     #[serde(default)]
     pub auto_reply: Option<String>,
     /// Account that gets access to all mailboxes.

@@ -3,7 +3,8 @@
 use chrono::Local;
 use clap::Subcommand;
 use mailrook_admin_api::{
-    AccountInfo, AccountUsage, AdminCall, AdminRequest, DisablingAuthority, LimitSetting,
+    AccountInfo, AccountUsage, AdminCall, AdminRequest, DisablingAuthority, LifecycleRequest,
+    LimitSetting,
 };
 use mailrook_types::{Address, Domain};
 use serde_json::json;
@@ -108,9 +109,19 @@ pub enum Command {
         /// Email address of the account
         #[arg(value_parser = Address::parse)]
         address: Address,
+        /// Replace the account with an alias for this address; may be repeated
+        #[arg(long, value_name = "ADDRESS", value_delimiter = ',', value_parser = Address::parse)]
+        alias_to: Vec<Address>,
         /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
+    },
+    /// Let an address get a new owner although rules or redirects still name it
+    #[command(after_help = "Example:\n  mailrook account release alice@example.org")]
+    Release {
+        /// Address that is held back
+        #[arg(value_parser = Address::parse)]
+        address: Address,
     },
     /// Change an account's address; its mail is kept, and the old address stays as an alias
     #[command(
@@ -152,7 +163,7 @@ pub enum Command {
     #[command(
         after_help = "Example:\n  mailrook account offboard alice@example.org --forward-to bob@example.org \\\n    \
          --auto-reply 'Alice has left. Bob will answer you.' --hand-over-to bob@example.org\n\nThe user's own \
-         forwarding, Sieve script and vacation reply are turned off. The command can be repeated."
+         forwarding, Sieve script and vacation reply are turned off. A repetition keeps omitted options."
     )]
     Offboard(super::offboard::OffboardArguments),
     /// Manage an account's vacation (out-of-office) reply
@@ -244,7 +255,16 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                 None => format!("{} has no display name.", account.user),
             })
         }
-        Command::Remove { address, yes } => remove(address, yes, context),
+        Command::Remove {
+            address,
+            alias_to,
+            yes,
+        } => remove(address, alias_to, yes, context),
+        Command::Release { address } => {
+            let note = context.send(LifecycleRequest::address_release(address))?;
+            context.output.print(&json!({"done": true}), || note);
+            Ok(())
+        }
         Command::Rename {
             from,
             to,
@@ -318,14 +338,22 @@ fn login_state(account: &AccountInfo) -> String {
     }
 }
 
-fn remove(address: Address, yes: bool, context: &Context) -> Result<(), CliError> {
+fn remove(
+    address: Address,
+    alias_to: Vec<Address>,
+    yes: bool,
+    context: &Context,
+) -> Result<(), CliError> {
     let dependents = Dependents::fetch(&address, context)?;
     let removed = [&address].into_iter().chain(&dependents.sole_target_of);
     let settings = address_settings(removed.cloned().collect(), true, context)?;
-    let effects = dependents.account_removal()
+    let mut effects = dependents.account_removal()
         + &settings_removal(&settings)
         + &super::queue::leftover_mail(&address, context)
         + account_sync::removal_note(&address, context);
+    for target in &alias_to {
+        effects += &format!("\nNew mail for {address} goes to {target}.");
+    }
     if !yes {
         let separator = if effects.is_empty() { " " } else { "\n" };
         confirm(&format!(
@@ -333,7 +361,7 @@ fn remove(address: Address, yes: bool, context: &Context) -> Result<(), CliError
         ))?;
     }
     let postmasters = Postmasters::fetch(context);
-    let account = context.send(AdminRequest::account_remove(address))?;
+    let account = context.send(AdminRequest::account_remove(address, alias_to))?;
     let result = json!({"account": &account, "dependents": dependents, "settings": settings});
     context
         .output

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use futures::{StreamExt, stream};
+use mailrook_account_sync::{AddressClaim, AddressGuard};
 use mailrook_admin_api::{
     AdminReply, FIRST_PASSWORD, IMPORTED_ACCOUNTS_MAX, ImportOutcome, ImportResult,
     ImportedAccount, ImportedSecret,
@@ -56,7 +57,18 @@ impl RequestHandler {
                 concurrency = 1;
             }
         }
+        // One search for references serves all rows, and a dry run too.
+        let claims = Vec::from_iter(
+            accounts
+                .iter()
+                .map(|of| AddressClaim::new(&of.address, &[])),
+        );
+        let held = self.address_holds().holds(claims).await?;
+        let held = &held;
         let import = |account: ImportedAccount| async move {
+            if let Some(reason) = held.get(&account.address.to_lowercase()) {
+                return ImportOutcome::noted(ImportResult::Failed, reason.clone());
+            }
             let outcome = self.import_account(by, account, dry_run).await;
             outcome
                 .unwrap_or_else(|why| ImportOutcome::noted(ImportResult::Failed, why.to_string()))
@@ -83,7 +95,7 @@ impl RequestHandler {
                     MetaCommand::SetEnabled { address, enabled } => {
                         Box::pin(self.set_enabled(by, &address, enabled)).await?
                     }
-                    command => self.change(command).await?,
+                    command => self.execute(command).await?,
                 };
             }
         }

@@ -108,8 +108,7 @@ impl RequestHandler {
         }
     }
 
-    /// Adds targets to an alias. A synced alias accepts them with a warning, because restores
-    /// depend on that.
+    /// Adds targets to an alias. A synced alias accepts them with a warning.
     pub(super) async fn add_alias(&self, address: Address, targets: Vec<Address>) -> AdminResult {
         let link = self
             .ldap_link(PolicySubject::Alias(address.clone()))

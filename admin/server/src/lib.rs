@@ -84,9 +84,12 @@ pub use doctor::ExaminationInput;
 pub use folder_restore::{FolderRestoreHost, FolderRestoreTask, RestoreMonitor};
 pub use http::{CONSOLE_SIGN_ON_CALLBACK_PATH, admin_router, serve_admin_connection};
 pub use journal::journal_backlog;
-pub use lifecycle::{FORWARDING_SWEEP_TICK, unfinished_renames};
-pub use mailrook_auth::account_of_ldap_master;
+pub use lifecycle::{
+    AddressHolds, FORWARDING_SWEEP_TICK, SUBSCRIPTION_SWEEP_TICK, unfinished_renames,
+};
+pub use mailrook_auth::{MasterBindings, account_of_ldap_master};
 pub use migration::MigrationHost;
+pub use namespaces::parse_namespace_layout;
 pub use node_addresses::{NODE_ADDRESSES_TICK, NodeAddresses};
 pub use node_name::find_node;
 pub use queue::{

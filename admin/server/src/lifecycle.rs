@@ -1,21 +1,32 @@
 //! Handlers for alias domains, and for the rename of an account that keeps its old address.
 
+mod address_changes;
+mod address_holds;
 mod disabled_forwardings;
 mod domain_rename;
 mod forwarding_sweep;
 mod forwardings;
+mod masters;
+mod named_addresses;
 mod offboarding;
 mod queued_mail;
 mod references;
+mod subscription_sweep;
 mod unfinished_renames;
 
 use mailrook_admin_api::{AdminReply, DomainAliasChange, LifecycleReply, LifecycleRequest};
-use mailrook_store_api::meta::{DomainRecord, MetaCommand, MetaRefusal};
+use mailrook_store_api::{
+    AccountDirectory, StoreError,
+    meta::{DomainRecord, MetaCommand, MetaRefusal},
+};
 use mailrook_types::{Address, Domain, Feature};
 
 #[cfg(test)]
 pub(crate) use self::unfinished_renames::RENAMES;
-pub use self::{forwarding_sweep::FORWARDING_SWEEP_TICK, unfinished_renames::unfinished_renames};
+pub use self::{
+    address_holds::AddressHolds, forwarding_sweep::FORWARDING_SWEEP_TICK,
+    subscription_sweep::SUBSCRIPTION_SWEEP_TICK, unfinished_renames::unfinished_renames,
+};
 use crate::{
     operator::Operator,
     request_handler::{AdminError, AdminResult, RequestHandler},
@@ -47,6 +58,17 @@ impl RequestHandler {
             } => return self.rename_with_alias(from, to, keep_old_address).await,
             LifecycleRequest::AccountOffboard(request) => {
                 LifecycleReply::Offboarding(self.offboard(by, &request).await?)
+            }
+            LifecycleRequest::AddressRelease { address } => {
+                self.address_holds().release(&address).await?;
+                let note = format!(
+                    "{address} may get a new owner, to whom its rules and redirects will apply."
+                );
+                return Ok(AdminReply::Noted { done: true, note });
+            }
+            LifecycleRequest::MasterBind { address } => {
+                let holds = self.address_holds();
+                return holds.rebind_master(&address).await;
             }
             LifecycleRequest::AddressSettings {
                 addresses,
@@ -130,15 +152,7 @@ impl RequestHandler {
         &self,
         address: &Address,
     ) -> Result<Vec<Address>, AdminError> {
-        let primary = self.directory.canonical_domain(&address.domain).await?;
-        let record = self.directory.domain_record(&primary).await?;
-        let aliases = record.into_iter().flat_map(|record| record.alias_domains);
-        let local = address.local.to_lowercase();
-        let in_domain = |domain| Address {
-            local: local.clone(),
-            domain,
-        };
-        Ok(aliases.chain([primary]).map(in_domain).collect())
+        Ok(address_in_all_domains(&*self.directory, address).await?)
     }
 
     /// Gives a local domain its first DKIM keys. Returns a warning if that fails.
@@ -157,4 +171,20 @@ impl RequestHandler {
         let record = self.directory.domain_record(domain).await?;
         record.ok_or_else(|| MetaRefusal::NoSuchDomain(domain.clone()).into())
     }
+}
+
+/// Returns the address in lower case under each name of its domain, with the primary domain last.
+async fn address_in_all_domains(
+    directory: &dyn AccountDirectory,
+    address: &Address,
+) -> Result<Vec<Address>, StoreError> {
+    let primary = directory.canonical_domain(&address.domain).await?;
+    let record = directory.domain_record(&primary).await?;
+    let aliases = record.into_iter().flat_map(|record| record.alias_domains);
+    let local = address.local.to_lowercase();
+    let in_domain = |domain| Address {
+        local: local.clone(),
+        domain,
+    };
+    Ok(aliases.chain([primary]).map(in_domain).collect())
 }

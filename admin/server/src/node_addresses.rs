@@ -1,12 +1,12 @@
 //! Privileged addresses in the configuration files of the nodes.
 //!
-//! Any node may handle an admin request, so each publishes its own in the directory. They are kept as
-//! text, because the configuration file applies to whoever has the address.
+//! Any node may handle an admin request, so each publishes its own in the directory.
 
 use std::{collections::HashSet, time::Duration};
 
+use mailrook_config::Config;
 use mailrook_store_api::{
-    DirectoryCalls, StoreError,
+    AccountDirectory, DirectoryCalls, StoreError,
     meta::{NodeState, PolicyKey, PolicyKind, PolicySubject, meta_list},
     policies::{self, Policy},
 };
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::request_handler::{AdminError, RequestHandler};
 
-/// Interval at which a node compares its addresses with the published ones. That takes two reads
+/// Interval at which a node compares its addresses with the published ones. That takes a few reads
 /// of the directory.
 pub const NODE_ADDRESSES_TICK: Duration = Duration::from_secs(10);
 
@@ -37,6 +37,28 @@ impl Policy for NodeAddresses {
 }
 
 impl NodeAddresses {
+    /// Returns the addresses in a node's configuration.
+    pub fn of(config: &Config) -> NodeAddresses {
+        NodeAddresses {
+            node: config.cluster.name.to_ascii_lowercase(),
+            hostname: config.hostname.clone(),
+            masters: config.login.masters.clone(),
+            local_mail_to: config.local.mail_to.clone(),
+        }
+    }
+
+    /// Lists these addresses, and those that the other nodes have published.
+    pub(crate) async fn with_published(
+        &self,
+        directory: &dyn AccountDirectory,
+    ) -> Result<Vec<NodeAddresses>, StoreError> {
+        let published = policies::list::<NodeAddresses>(directory, None).await?;
+        let mut all = Vec::from_iter(published.into_iter().map(|record| record.value));
+        all.retain(|other| other.node != self.node);
+        all.push(self.clone());
+        Ok(all)
+    }
+
     /// Key of a node's record.
     pub fn key(node: &str) -> PolicyKey {
         PolicyKey {
@@ -47,11 +69,13 @@ impl NodeAddresses {
 }
 
 impl RequestHandler {
-    /// Publishes this node's addresses, and deletes those of nodes that have left the cluster.
+    /// Binds new masters, publishes this node's addresses, and deletes those of former nodes.
     ///
     /// # Errors
     /// Fails if the directory is unavailable.
     pub async fn publish_site_addresses(&self) -> Result<(), AdminError> {
+        let holds = self.address_holds();
+        holds.bind_masters().await?;
         if !self
             .mailstore
             .has_known_feature(Feature::NodeAddresses)
@@ -69,6 +93,7 @@ impl RequestHandler {
         if members.is_empty() {
             members.insert(own.node.clone());
         }
+        let have_all_published = published.len() == members.len();
         let mut changes = Vec::new();
         if members.contains(&own.node) && published.iter().all(|record| record.value != own) {
             changes.push(policies::put(NodeAddresses::key(&own.node), &own));
@@ -80,6 +105,8 @@ impl RequestHandler {
         }
         if !changes.is_empty() {
             policies::change(directory, changes).await??;
+        } else if have_all_published {
+            holds.unbind_unlisted_masters().await?;
         }
         Ok(())
     }
@@ -87,10 +114,6 @@ impl RequestHandler {
     /// Lists this node's addresses, and those that the other nodes have published.
     pub(crate) async fn addresses_of_nodes(&self) -> Result<Vec<NodeAddresses>, StoreError> {
         let own = self.host.site_addresses();
-        let published = policies::list::<NodeAddresses>(&*self.directory, None).await?;
-        let mut all = Vec::from_iter(published.into_iter().map(|record| record.value));
-        all.retain(|other| other.node != own.node);
-        all.push(own);
-        Ok(all)
+        own.with_published(&*self.directory).await
     }
 }

@@ -119,6 +119,10 @@ pub trait ServerHost: Send + Sync + 'static {
             local_mail_to: None,
         }
     }
+    /// Returns `login.default_domain`.
+    fn login_domain(&self) -> Option<Domain> {
+        None
+    }
     /// True if a `[[rewrite]]` rule accepts recipients of this domain.
     fn rewrites_domain(&self, _domain: &Domain) -> bool {
         false
@@ -497,14 +501,23 @@ impl RequestHandler {
                     sieve: sieve.map(Box::new),
                 })
             }
-            AdminRequest::AccountRemove { address } => {
+            AdminRequest::AccountRemove { address, alias_to } => {
                 self.check_receives_no_journal(&address).await?;
                 let known = self.directory.account_by_address(&address).await?;
-                let removed = self.change(MetaCommand::RemoveAccount(address)).await?;
+                let command = if alias_to.is_empty() {
+                    MetaCommand::RemoveAccount(address)
+                } else {
+                    let targets = alias_to;
+                    let replace = MetaCommand::ReplaceAccount { address, targets };
+                    self.mailstore.require(replace.required_feature()).await??;
+                    replace
+                };
+                let removed = self.change(command).await?;
                 if let Some(record) = known {
                     // Ignore errors: the account is already removed, and a leftover record takes
                     // only a few bytes.
                     let _ = self.forget_placed_by(record.id).await;
+                    let _ = self.shared_subscriptions(record.id).remove().await;
                     let _ = mailrook_filter::remove_sender_history(&*self.tables, record.id).await;
                     if let Err(error) = self.record_last_owner(&record).await {
                         tracing::warn!(%error, "cannot record the removal for a later restore");
@@ -750,6 +763,12 @@ impl RequestHandler {
 
     /// Executes a command whose reply is the changed account, or carries nothing to report.
     pub(super) async fn change(&self, command: MetaCommand) -> AdminResult {
+        Box::pin(self.guard_addresses(&command)).await?;
+        self.execute(command).await
+    }
+
+    /// Like [`Self::change`], without the guard against the reuse of addresses.
+    pub(super) async fn execute(&self, command: MetaCommand) -> AdminResult {
         let call = meta_command::edit(command);
         match self.directory.write(call).await? {
             Ok(None) => Ok(DONE),

@@ -92,7 +92,9 @@ impl RequestHandler {
                 rights,
             } => self.share(user, &mailbox, &with, &rights).await,
             RestoredSetting::Alias { alias } => {
-                Box::pin(self.add_alias(alias, vec![user.clone()])).await
+                let (address, targets) = (alias, vec![user.clone()]);
+                self.execute(MetaCommand::AddAlias { address, targets })
+                    .await
             }
             RestoredSetting::CatchAll { domain } => {
                 let target = Some(user.clone());

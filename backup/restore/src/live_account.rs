@@ -131,7 +131,7 @@ impl<'c> LiveAccount<'c> {
     pub(super) fn remove(&self) -> Result<(), RestoreError> {
         let address = self.address.clone();
         self.server
-            .send(AdminRequest::account_remove(address))
+            .send(AdminRequest::account_remove(address, Vec::new()))
             .map(drop)
     }
 

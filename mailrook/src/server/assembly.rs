@@ -51,15 +51,8 @@ pub(super) async fn running_server(
     let (sessions, stall_log) = cluster_sessions(&config, store, registry, tls.as_ref());
     let migrations = migration_service(&config, services, &sessions);
     let account_sync = bootstrap.ldap.as_ref().map(|ldap| {
-        let (node, migrations) = (&config.cluster.name, Arc::clone(&migrations));
-        ldap.start_sync(
-            node,
-            options.keep_root,
-            &store.client,
-            migrations,
-            &services.logins,
-            jobs,
-        )
+        let migrations = Arc::clone(&migrations);
+        ldap.start_sync(&config, options.keep_root, services, migrations, jobs)
     });
     let outgoing = services.outgoing.as_ref();
     let running = Arc::new(RunningServer {

@@ -6,13 +6,16 @@ use mailrook_account_sync::{
     RenameServices,
     service::{SyncService, SyncSettings},
 };
-use mailrook_auth::{ForeignPasswords, LdapLoginSettings, LdapLogins, LoginServices};
+use mailrook_admin_server::{AddressHolds, NodeAddresses};
+use mailrook_auth::{ForeignPasswords, LdapLoginSettings, LdapLogins};
 use mailrook_config::{Config, LdapConfig};
 use mailrook_ldap::LdapClient;
 use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_migrate_service::MigrationService;
 use mailrook_store_client::StoreClient;
 use mailrook_supervisor::Supervisor;
+
+use super::services::Services;
 
 /// Environment variable that makes each sync of a throwaway server hang after its first write, so
 /// that a test can kill the node there.
@@ -50,13 +53,21 @@ impl Ldap {
     /// Starts the LDAP sync and the health probes of the LDAP servers in the background.
     pub fn start_sync(
         &self,
-        node: &str,
+        config: &Config,
         is_throwaway: bool,
-        store: &StoreClient,
+        services: &Services,
         migrations: Arc<MigrationService>,
-        logins: &LoginServices,
         jobs: &mut Supervisor,
     ) -> Arc<SyncService> {
+        let store = &services.store.client;
+        let holds = AddressHolds {
+            directory: Arc::new(store.clone()),
+            mailstore: Arc::clone(&services.mailstore),
+            tables: Arc::clone(&services.tables),
+            sieve: services.sieve.clone(),
+            node: NodeAddresses::of(config),
+            login_domain: config.login.default_domain.clone(),
+        };
         let renames = RenameServices::new(Arc::new(store.clone()), move || {
             let migrations = Arc::clone(&migrations);
             Box::pin(async move { migrations.migrating().await })
@@ -64,14 +75,14 @@ impl Ldap {
         let mut settings = SyncSettings::from(&self.config);
         settings.hang_after_first_write = is_throwaway && std::env::var_os(HANG_VARIABLE).is_some();
         let service = SyncService::new(
-            node.to_owned(),
+            config.cluster.name.clone(),
             settings,
             Arc::clone(&self.client) as _,
             Arc::new(store.clone()),
             Arc::new(store.clone()),
-            renames,
+            renames.with_guard(Arc::new(holds)),
         );
-        let service = Arc::new(service.with_logins(logins.clone()));
+        let service = Arc::new(service.with_logins(services.logins.clone()));
         jobs.spawn_graceful("ldap-sync", Arc::clone(&service), |service, shutdown| {
             Box::pin(Arc::clone(service).run(shutdown))
         });

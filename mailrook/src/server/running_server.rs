@@ -605,13 +605,11 @@ impl ServerHost for RunningServer {
     }
 
     fn site_addresses(&self) -> NodeAddresses {
-        let config = self.config.read();
-        NodeAddresses {
-            node: config.cluster.name.to_ascii_lowercase(),
-            hostname: config.hostname.clone(),
-            masters: config.login.masters.clone(),
-            local_mail_to: config.local.mail_to.clone(),
-        }
+        NodeAddresses::of(&self.config.read())
+    }
+
+    fn login_domain(&self) -> Option<Domain> {
+        self.config.read().login.default_domain.clone()
     }
 
     fn has_trusted_hosts(&self) -> bool {

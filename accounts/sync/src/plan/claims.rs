@@ -231,8 +231,12 @@ impl Claims<'_, '_, '_> {
         )))
     }
 
-    /// Grants an entry's claim to an address unless another entry has an equal claim.
+    /// Grants an entry's claim to an address unless it is held back, or another entry has an equal
+    /// claim.
     fn by_rivals(&self, claimant: usize, key: &Address, best: &[usize]) -> Result<(), String> {
+        if let Some(reason) = self.state.held_addresses.get(key) {
+            return Err(reason.clone());
+        }
         match best.iter().find(|rival| **rival != claimant) {
             Some(rival) => Err(format!("{} has {key} too", self.entries[*rival].dn)),
             None => Ok(()),

@@ -4,8 +4,8 @@ mod token;
 
 use clap::{Args, Subcommand};
 use mailrook_admin_api::{
-    AdministratorInfo, AdministratorReply, AdministratorRequest, NewSecondFactor, Role, RoleGrant,
-    Secret,
+    AdministratorInfo, AdministratorReply, AdministratorRequest, LifecycleRequest, NewSecondFactor,
+    Role, RoleGrant, Secret,
 };
 use mailrook_types::{Address, Domain};
 
@@ -65,6 +65,13 @@ pub enum Command {
         #[arg(value_parser = parse_domain)]
         domain: Option<Domain>,
     },
+    /// Pass an entry of login.masters to the account that now has its address
+    #[command(after_help = "Example:\n  mailrook admin master migration@example.org")]
+    Master {
+        /// Address as listed in login.masters
+        #[arg(value_parser = parse_address)]
+        address: Address,
+    },
     /// Manage API tokens, for programs and remote administration
     #[command(subcommand)]
     Token(token::Command),
@@ -122,6 +129,13 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         }
         Command::Postmaster { domain } => {
             (AdministratorRequest::postmaster(domain), postmaster_text)
+        }
+        Command::Master { address } => {
+            let note = context.send(LifecycleRequest::master_bind(address))?;
+            context
+                .output
+                .print(&serde_json::json!({"done": true}), || note);
+            return Ok(());
         }
         Command::Token(command) => return token::run(command, context),
         Command::Whoami => return whoami(context),

@@ -3,7 +3,7 @@
 use std::{collections::HashMap, fmt};
 
 use futures::future::try_join_all;
-use mailrook_auth::account_of_ldap_master;
+use mailrook_auth::{MasterBindings, account_of_ldap_master};
 use mailrook_smtp_server::{Journal, JournalDestination};
 use mailrook_store_api::{
     meta::{PolicyKind, PolicySelection, PolicySubject},
@@ -98,8 +98,12 @@ impl ScopedHandler<'_> {
     /// Lists the masters, and the addresses of the site's own mail, of all nodes.
     async fn configured_holders(&self) -> Result<Vec<(Address, Privilege)>, AdminError> {
         let mut found = Vec::new();
+        let bindings = MasterBindings::read(&*self.handler.directory).await?;
         for node in self.handler.addresses_of_nodes().await? {
             for listed in &node.masters {
+                let bound = bindings.account(listed, &*self.handler.directory).await?;
+                found.extend(bound.map(|record| (record.address, Privilege::Master)));
+                // The entry's present owner stays protected, because the site may bind it next.
                 let accounts = self.ldap_masters(listed).await?;
                 found.extend(accounts.into_iter().map(|of| (of, Privilege::Master)));
             }

@@ -29,7 +29,7 @@ impl ScopedHandler<'_> {
     /// a hold, a disable, a suspension or an enforced rule of the site.
     pub(super) async fn check_site_controls(&self, request: &AdminRequest) -> CheckResult {
         let (address, to, verb) = match request {
-            AdminRequest::AccountRemove { address } => (address, None, "removing"),
+            AdminRequest::AccountRemove { address, .. } => (address, None, "removing"),
             AdminRequest::AccountRename { from, to }
             | AdminRequest::Lifecycle(LifecycleRequest::AccountRename { from, to, .. }) => {
                 (from, Some(to), "renaming")

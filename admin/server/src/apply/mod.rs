@@ -85,10 +85,15 @@ impl RequestHandler {
         let lookups = stream::iter(domains).map(|domain| self.if_without_keys(domain));
         let found: Vec<_> = lookups.buffered(LOOKUPS_AT_ONCE).try_collect().await?;
         let without_keys: HashSet<Domain> = found.into_iter().flatten().collect();
+        let held = Box::pin(self.held_declarations(&declarations)).await?;
         let plan =
             move || Planner::new(contents, without_keys).map(|planner| planner.plan(&declarations));
         let planned = tokio::task::spawn_blocking(plan).await;
         let mut apply_plan = planned.map_err(|error| AdminError::Internal(error.to_string()))??;
+        if !held.is_empty() {
+            apply_plan.steps.clear();
+            apply_plan.problems.extend(held);
+        }
         apply_plan.unfinished_domains = unfinished;
         Ok(AdminReply::ApplyPlan { apply_plan })
     }

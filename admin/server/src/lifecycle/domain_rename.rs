@@ -4,6 +4,7 @@
 
 use std::collections::HashSet;
 
+use mailrook_account_sync::AddressGuard;
 use mailrook_admin_api::{DomainRecordCounts, DomainRenamePlan, DomainRenameProgress};
 use mailrook_store_api::{
     DirectoryCalls, SHARING_OWNERS_MAX, ShareAudience, SharingOwners,
@@ -46,6 +47,9 @@ impl RequestHandler {
         if !planner.plan.has_begun {
             planner.check_domains(&old, new.as_ref()).await?;
             planner.check_grants().await?;
+            let claims = self.domain_claims(from, to).await?;
+            let held = self.address_holds().holds(claims).await?;
+            planner.plan.conflicts.extend(held.into_values());
         }
         planner.check_accounts().await?;
         planner.check_aliases().await?;

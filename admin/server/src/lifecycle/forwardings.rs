@@ -5,10 +5,12 @@
 use std::time::Duration;
 
 use mailrook_rules::{AliasAccess, AliasRestrictions, AliasSender};
-use mailrook_sieve_store::{CurrentForwarding, Forwarding, SieveError};
-use mailrook_store_api::meta::{AccountRecord, RecipientResolution};
+use mailrook_sieve_store::{CurrentForwarding, Forwarding, SieveError, SieveStore};
+use mailrook_store_api::{
+    AccountDirectory, DirectoryCalls, StoreError,
+    meta::{AccountRecord, RecipientResolution, meta_query},
+};
 use mailrook_types::{AccountId, Address, Domain};
-use tokio::time::Instant;
 
 use crate::{
     quota::{ShardTask, run_on_shards},
@@ -17,10 +19,6 @@ use crate::{
 
 /// Timeout for reading one account's forwarding: longer than a failover.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Time limit for finding forwardings before an alias domain is removed, well within the request's
-/// deadline.
-const RETARGET_SEARCH_TIME: Duration = Duration::from_secs(30);
 
 /// Addresses to which an account sends its mail on.
 #[derive(Default)]
@@ -33,6 +31,22 @@ pub(super) struct Onward {
 }
 
 impl Onward {
+    async fn read(sieve: &SieveStore, account: AccountId) -> Result<Onward, AdminError> {
+        let snapshot = match sieve.for_delivery(account).await {
+            Ok(snapshot) => snapshot,
+            Err(SieveError::NoSuchAccount) => return Ok(Onward::default()),
+            Err(error) => return Err(error.into()),
+        };
+        let stored = &snapshot.sieve.forwarding;
+        let mut unbound = stored.targets.clone();
+        unbound.retain(|target| stored.binding(target).is_none());
+        Ok(Onward {
+            forwarding: sieve.current_forwarding(stored).await?,
+            unbound,
+            redirects: sieve.script_redirects(&snapshot).await?,
+        })
+    }
+
     /// Describes the redirects whose target `selects` accepts.
     pub(super) fn describe_redirects(
         &self,
@@ -58,29 +72,27 @@ pub(super) struct Forwardings {
     pub(super) found: Vec<(AccountRecord, Onward)>,
     /// Description of the first account that could not be read.
     pub(super) failure: Option<String>,
-    /// Last account that was read, if the time ran out before the search was complete.
-    pub(super) stopped_at: Option<Address>,
 }
 
-impl RequestHandler {
+impl Forwardings {
     /// Finds the forwardings and scripts with a target that `selects` accepts.
-    pub(super) async fn find_forwardings(
-        &self,
-        within: Duration,
+    pub(super) async fn find(
+        directory: &dyn AccountDirectory,
+        sieve: &SieveStore,
         selects: &(dyn Fn(&Address) -> bool + Sync),
-    ) -> Result<Forwardings, AdminError> {
-        let (mut all, deadline) = (Forwardings::default(), Instant::now() + within);
-        let mut after = None;
+    ) -> Result<Forwardings, StoreError> {
+        let (mut all, mut after) = (Forwardings::default(), None);
         loop {
-            let records = self.account_records(None, after.clone(), PAGE).await?;
-            if records.is_empty() || Instant::now() >= deadline {
-                all.stopped_at = after.filter(|_| !records.is_empty());
+            let records = directory
+                .read(meta_query::accounts(None, after, PAGE))
+                .await?;
+            if records.is_empty() {
                 return Ok(all);
             }
             after = records.last().map(|last| last.address.clone());
             let mut reads: Vec<ShardTask<'_, Onward>> = Vec::new();
             for record in &records {
-                reads.push((record.shard, Box::pin(self.onward_of(record.id))));
+                reads.push((record.shard, Box::pin(Onward::read(sieve, record.id))));
             }
             let results = run_on_shards(reads, READ_TIMEOUT).await;
             for (record, result) in records.into_iter().zip(results) {
@@ -96,7 +108,9 @@ impl RequestHandler {
             }
         }
     }
+}
 
+impl RequestHandler {
     /// Moves the forwarding targets in an alias domain to its primary domain. After the removal of
     /// the alias domain, that mail would leave the cluster. Returns notes for the administrator.
     pub(crate) async fn retarget_forwardings(
@@ -108,9 +122,7 @@ impl RequestHandler {
             return Ok(Vec::new());
         }
         let is_in_alias = |target: &Address| target.domain == *alias;
-        let search = self
-            .find_forwardings(RETARGET_SEARCH_TIME, &is_in_alias)
-            .await?;
+        let search = Forwardings::find(&*self.directory, &self.sieve, &is_in_alias).await?;
         if let Some(failure) = search.failure {
             return Err(AdminError::Unavailable(format!(
                 "{alias} was not removed: {failure}"
@@ -146,7 +158,6 @@ impl RequestHandler {
                 Err(error) => return Err(error.into()),
             }
         }
-        notes.extend(search.stopped_at.as_ref().map(unchecked_after));
         Ok(notes)
     }
 
@@ -215,25 +226,6 @@ impl RequestHandler {
 
     /// Reads an account's forwarding and redirects, of which a removed account has none.
     pub(super) async fn onward_of(&self, account: AccountId) -> Result<Onward, AdminError> {
-        let snapshot = match self.sieve.for_delivery(account).await {
-            Ok(snapshot) => snapshot,
-            Err(SieveError::NoSuchAccount) => return Ok(Onward::default()),
-            Err(error) => return Err(error.into()),
-        };
-        let stored = &snapshot.sieve.forwarding;
-        let mut unbound = stored.targets.clone();
-        unbound.retain(|target| stored.binding(target).is_none());
-        Ok(Onward {
-            forwarding: self.sieve.current_forwarding(stored).await?,
-            unbound,
-            redirects: self.sieve.script_redirects(&snapshot).await?,
-        })
+        Onward::read(&self.sieve, account).await
     }
-}
-
-/// Describes which accounts were left unchecked by a search that timed out.
-pub(super) fn unchecked_after(last: &Address) -> String {
-    format!(
-        "the forwarding of the accounts after {last} was not checked, because the search timed out"
-    )
 }

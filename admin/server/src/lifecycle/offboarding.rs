@@ -1,7 +1,8 @@
 //! Offboarding: a user is locked out permanently, and their mail is forwarded or handed over.
 //!
 //! The request describes a final state, and each step changes only what differs from it, so a
-//! repetition interrupts nothing. Unlike a lockout, it sets no new password and holds no mail.
+//! repetition interrupts nothing, and keeps what it omits. Unlike a lockout, it sets no new password
+//! and holds no mail.
 
 use mailrook_admin_api::{
     ForwardingInfo, Offboarding, OffboardingRequest, OffboardingStep, SessionsEnded, StepOutcome,
@@ -38,6 +39,8 @@ struct Offboarder<'a> {
     record: &'a AccountRecord,
     /// True if an earlier disable had suspended the account's remote forwarding.
     was_forwarding_suspended: bool,
+    /// True if the account was disabled and without passwords already.
+    is_repeated: bool,
 }
 
 impl RequestHandler {
@@ -55,6 +58,7 @@ impl RequestHandler {
             request,
             record: &record,
             was_forwarding_suspended: disablement.is_some_and(|of| of.suspends_forwarding),
+            is_repeated: !record.enabled && record.credentials.is_empty(),
         };
         let forward_to = run.validate().await?;
         let successor = run.successor().await?;
@@ -223,7 +227,7 @@ impl Offboarder<'_> {
         })
     }
 
-    async fn forward(&self, targets: Vec<Address>) -> Result<StepResult, AdminError> {
+    async fn forward(&self, mut targets: Vec<Address>) -> Result<StepResult, AdminError> {
         let sieve = &self.handler.sieve;
         let stored = sieve.list(self.record.id).await?.forwarding;
         let before = sieve.current_forwarding(&stored).await?;
@@ -232,8 +236,19 @@ impl Offboarder<'_> {
             keep_copy: before.keep_copy && !before.targets.is_empty(),
             targets: before.targets,
         };
+        // A forwarding that is still suspended is the user's own.
+        let is_approved =
+            self.is_repeated && !self.was_forwarding_suspended && !before.targets.is_empty();
+        let is_given = !targets.is_empty();
+        if is_approved && !is_given {
+            targets.clone_from(&before.targets);
+        }
         // Copies in a mailbox that nobody reads would only fill its quota.
-        let keep_copy = !targets.is_empty() && self.request.hand_over_to.is_some();
+        let was_read = match is_approved {
+            true => before.keep_copy,
+            false => self.is_repeated && is_given && self.is_shared().await?,
+        };
+        let keep_copy = !targets.is_empty() && (was_read || self.request.hand_over_to.is_some());
         let after = ForwardingInfo { targets, keep_copy };
         let differs = before != after || has_removed_target;
         let resumes = self.was_forwarding_suspended
@@ -243,7 +258,6 @@ impl Offboarder<'_> {
             false if resumes && !differs => format!("{after} (resumed; before: suspended)"),
             false => after.to_string(),
         };
-        let forwards = !after.targets.is_empty();
         if differs && !self.request.dry_run {
             let targets = after.targets;
             let forwarding = Forwarding {
@@ -255,11 +269,17 @@ impl Offboarder<'_> {
                 .set_forwarding(self.record.id, forwarding, None)
                 .await?;
         }
-        if forwards && !self.request.dry_run {
+        if is_given && !self.request.dry_run {
             self.handler.resume_forwarding(self.record.id).await?;
         }
         let differs = differs || resumes;
         Ok(StepResult { differs, detail })
+    }
+
+    /// True if someone has access to all mailboxes of the account.
+    async fn is_shared(&self) -> Result<bool, AdminError> {
+        let shares = AccountShares::read(&*self.handler.directory, self.record.id).await?;
+        Ok(!shares.whole.is_empty())
     }
 
     fn vacation(&self) -> Vacation {
@@ -275,6 +295,7 @@ impl Offboarder<'_> {
         let before = sieve.list(self.record.id).await?.vacation;
         let (after, detail) = match self.request.auto_reply {
             Some(_) => (self.vacation(), "on"),
+            None if self.is_repeated && before.is_enabled => (before.clone(), "on"),
             None => {
                 let mut off = before.clone();
                 off.is_enabled = false;

@@ -1,7 +1,7 @@
 //! Search for the queued and held mail that a removal affects. The queue has no index by account,
-//! so this reads all jobs, for a limited time.
+//! so this reads all jobs.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
 
 use futures::future::join_all;
 use mailrook_admin_api::QueuedMessageName;
@@ -10,12 +10,10 @@ use mailrook_store_api::{
     shard::{DeliveryJobInfo, DeliveryJobState, QueuedMessageId, QueuedRecipient},
 };
 use mailrook_types::{Domain, ShardId};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout;
 
+use super::forwardings::READ_TIMEOUT;
 use crate::request_handler::RequestHandler;
-
-/// Time limit of the search, which a removal waits for.
-const SEARCH_TIME: Duration = Duration::from_secs(3);
 
 /// Number of jobs per read.
 const PAGE_JOBS: u32 = 500;
@@ -30,7 +28,7 @@ type Selector<'a> = &'a (dyn Fn(&QueuedRecipient) -> bool + Sync);
 pub(super) struct QueuedMail {
     /// Jobs, with only the selected recipients.
     jobs: Vec<(ShardId, DeliveryJobInfo)>,
-    /// False if a shard failed or the time ran out.
+    /// False if a shard failed.
     is_complete: bool,
 }
 
@@ -41,8 +39,7 @@ impl RequestHandler {
         destination: Option<&Domain>,
         selects: Selector<'_>,
     ) -> QueuedMail {
-        let deadline = Instant::now() + SEARCH_TIME;
-        let shards = timeout_at(deadline, self.queue.shards()).await;
+        let shards = timeout(READ_TIMEOUT, self.queue.shards()).await;
         let shards = shards.ok().and_then(Result::ok);
         let mut all = QueuedMail {
             jobs: Vec::new(),
@@ -51,7 +48,7 @@ impl RequestHandler {
         let search = |shard| async move {
             let mut jobs = Vec::new();
             let scan = self.scan_shard(shard, destination, selects, &mut jobs);
-            let is_complete = matches!(timeout_at(deadline, scan).await, Ok(Ok(())));
+            let is_complete = scan.await.is_ok();
             QueuedMail { jobs, is_complete }
         };
         for found in join_all(shards.unwrap_or_default().into_iter().map(search)).await {
@@ -71,7 +68,8 @@ impl RequestHandler {
         let mut after = None;
         loop {
             let page = (self.queue).list_jobs(shard, after, destination.cloned(), PAGE_JOBS);
-            let (jobs, next) = page.await?;
+            let silent = |_| StoreError::Unavailable(format!("shard {shard} does not answer"));
+            let (jobs, next) = timeout(READ_TIMEOUT, page).await.map_err(silent)??;
             for mut job in jobs {
                 job.recipients.retain(selects);
                 if !job.recipients.is_empty() {

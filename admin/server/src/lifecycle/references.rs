@@ -1,6 +1,6 @@
 //! Descriptions of the settings that depend on an account, an alias or a domain.
 
-use std::{collections::HashSet, time::Duration};
+use std::collections::HashSet;
 
 use mailrook_admin_api::DependentSettings;
 use mailrook_rules::{AliasSenders, MailboxPattern, Rule};
@@ -13,14 +13,11 @@ use mailrook_store_api::{
 };
 use mailrook_types::{Address, Domain, Feature, RecipientDelimiters};
 
-use super::forwardings::unchecked_after;
+use super::forwardings::Forwardings;
 use crate::request_handler::{AdminError, RequestHandler};
 
 /// Maximum number of records of each kind that are described individually.
 const DESCRIBED_MAX: usize = 100;
-
-/// Time limit of the search for forwardings, which every removal of an address waits for.
-const FORWARDINGS_SEARCH_TIME: Duration = Duration::from_secs(3);
 
 impl RequestHandler {
     pub(super) async fn address_settings(
@@ -118,9 +115,7 @@ impl RequestHandler {
         selects: &(dyn Fn(&Address) -> bool + Sync),
         found: &mut DependentSettings,
     ) -> Result<(), AdminError> {
-        let search = self
-            .find_forwardings(FORWARDINGS_SEARCH_TIME, selects)
-            .await?;
+        let search = Forwardings::find(&*self.directory, &self.sieve, selects).await?;
         let (mut by_address, mut by_id) = (Vec::new(), Vec::new());
         for (record, onward) in &search.found {
             for target in onward.forwarding.targets.iter().filter(|to| selects(to)) {
@@ -137,7 +132,6 @@ impl RequestHandler {
         found.following.extend(by_id.clone());
         let lines = &mut found.mentions;
         lines.extend(by_id.into_iter().chain(by_address).chain(search.failure));
-        lines.extend(search.stopped_at.as_ref().map(unchecked_after));
         Ok(())
     }
 
@@ -238,6 +232,7 @@ impl RequestHandler {
                 PolicyKind::DKIM_ROTATION => "the DKIM key rotation",
                 PolicyKind::LDAP_LINK => "the LDAP link",
                 PolicyKind::NAMESPACES => "the IMAP namespaces",
+                PolicyKind::SCRIPT_NAMES => "the shared folder names in the scripts",
                 PolicyKind::DISPLAY_NAME => "the display name",
                 PolicyKind::SSO_SUBJECT => "the single sign-on binding",
                 PolicyKind::ADMIN_ROLE => "the administrator role",

@@ -161,6 +161,16 @@ async fn offboarding_replaces_the_users_rules_and_can_be_repeated() {
     for dry_run in [true, false] {
         assert_eq!(outcomes(&offboard(dry_run).await), ["unchanged"; 5]);
     }
+    for mut fields in [
+        json!({}),
+        json!({"forward_to": ["bob@a.test"]}),
+        json!({"auto_reply": "Gone."}),
+    ] {
+        fields["address"] = "ann@a.test".into();
+        let reply = done(&server, lifecycle("account-offboard", fields)).await;
+        assert_eq!(outcomes(&reply), ["unchanged"; 4]);
+        assert_eq!(show_ann(&server).await["sieve"], after["sieve"]);
+    }
 }
 
 #[tokio::test]
@@ -288,6 +298,7 @@ async fn offboarding_refuses_a_forwarding_that_reaches_nobody() {
 async fn replace_bob(server: &Server) {
     for request in [
         json!({"command": "account-rename", "from": "bob@a.test", "to": "rob@a.test"}),
+        lifecycle("address-release", json!({"address": "bob@a.test"})),
         json!({"command": "account-add", "address": "bob@a.test", "password": null}),
     ] {
         done(server, request).await;

@@ -7,6 +7,7 @@ mod hosting;
 mod postmaster;
 mod reach;
 mod requests;
+mod reuse;
 mod site;
 
 use std::collections::BTreeSet;

@@ -126,7 +126,7 @@ impl Site {
             .unwrap_or_else(|error| panic!("{id}: {error}"))
     }
 
-    async fn try_run(&self, id: &str, body: Value) -> Result<Value, AdminError> {
+    pub(super) async fn try_run(&self, id: &str, body: Value) -> Result<Value, AdminError> {
         let request = AdminRequest::from_operation(id, body.to_string().as_bytes()).unwrap();
         Ok(json!(Box::pin(self.handler.handle(request)).await?))
     }

@@ -33,6 +33,20 @@ pub fn setup(backend_port: u16, has_clients: bool) -> Vec<Value> {
 
 /// Requests for an operation on a site. If one is refused, those before it affect no mail.
 pub fn for_operation(operation: &Operation, site: &Site) -> Vec<Value> {
+    let mut requests = changes(operation, site);
+    // Custody must hold even if an address is reused while rules and redirects name it.
+    if let Operation::AddAccount { address, .. }
+    | Operation::RenameAccount { to: address, .. }
+    | Operation::AddAlias { address, .. } = operation
+    {
+        let release =
+            json!({"command": "lifecycle", "operation": "address-release", "address": address});
+        requests.insert(0, release);
+    }
+    requests
+}
+
+fn changes(operation: &Operation, site: &Site) -> Vec<Value> {
     let address_of = |account: &AccountNumber| &site.accounts[account].address;
     let named = |party: &Party| match party {
         Party::Account(account) => json!(address_of(account)),

@@ -160,6 +160,7 @@ account-enable {"address": "$USER", "enabled": false}
   account-enable {"address": "$USER", "enabled": true}
 account-lockout {"address": "$USER", "password": "$PASSWORD"}
 account-name {"address": "$USER", "name": "Ann Other"}
+  lifecycle/address-release {"address": "$USER"}
 account-quota {"address": "$USER", "quota_bytes": 500000}
 account-remove {"address": "$USER"}
 account-rename {"from": "$USER", "to": "$NEW"}

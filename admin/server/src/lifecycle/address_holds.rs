@@ -1,0 +1,274 @@
+//! Holds back the reuse of an address while something still names it.
+//!
+//! Before an address is given up, its recipients are recorded. Only a claim by others then causes
+//! the search for references, which reads every account. Records hold digests in place of addresses,
+//! because they outlive the erasure of an account.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use futures::future::try_join_all;
+use mailrook_account_sync::{AddressClaim, AddressGuard};
+use mailrook_sieve_store::SieveStore;
+use mailrook_store_api::{
+    AccountDirectory, Mailstore, SharedTables, StoreError, StoreFuture,
+    meta::{
+        PolicyChange, PolicyKey, PolicyKind, PolicySelection, PolicySubject, RecipientResolution,
+        SETTING_ABUSE, SETTING_POSTMASTER,
+    },
+    policies::{self, Policy},
+    restored_accounts::current_account,
+};
+use mailrook_types::{AccountId, Address, Domain, Feature};
+use serde::{Deserialize, Serialize};
+
+use super::address_in_all_domains;
+use crate::NodeAddresses;
+
+/// Number of addresses that are looked up concurrently, and recorded in one command.
+const BATCH: usize = 64;
+/// Maximum number of recipients of each kind in a record: enough to recognise a group.
+const RECIPIENTS_MAX: usize = 16;
+/// Number of old records that make room for new ones: as many as one command may change.
+const EVICTED: usize = 1000;
+
+/// Guard of the references to addresses, which the admin handler and the LDAP sync share.
+pub struct AddressHolds {
+    /// Accounts, domains and aliases.
+    pub directory: Arc<dyn AccountDirectory>,
+    /// Source of the feature level.
+    pub mailstore: Arc<dyn Mailstore>,
+    /// Tables with the LDAP login names.
+    pub tables: Arc<dyn SharedTables>,
+    /// Sieve scripts and forwarding.
+    pub sieve: SieveStore,
+    /// Addresses in this node's configuration.
+    pub node: NodeAddresses,
+    /// `login.default_domain`.
+    pub login_domain: Option<Domain>,
+}
+
+/// Recipients of an address.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Owner {
+    accounts: BTreeSet<AccountId>,
+    /// Digests of the recipients without an account.
+    others: BTreeSet<String>,
+    /// True if the address may be taken from its present owner.
+    is_released: bool,
+}
+
+impl Policy for Owner {
+    const KIND: PolicyKind = PolicyKind::FORMER_OWNER;
+}
+
+impl AddressGuard for AddressHolds {
+    fn holds(&self, claims: Vec<AddressClaim>) -> StoreFuture<'_, BTreeMap<Address, String>> {
+        Box::pin(self.find_holds(claims))
+    }
+
+    fn record_owners(&self, addresses: Vec<Address>) -> StoreFuture<'_, ()> {
+        Box::pin(async move {
+            self.bind_masters().await?;
+            let distinct = BTreeSet::from_iter(addresses.iter().map(Address::to_lowercase));
+            let distinct = Vec::from_iter(distinct);
+            for batch in distinct.chunks(BATCH) {
+                let reads = Vec::from_iter(batch.iter().map(|address| self.record_of(address)));
+                let changes = try_join_all(reads).await?;
+                let changes = Vec::from_iter(changes.into_iter().flatten());
+                match self.store(changes).await {
+                    // Removing an account is a way to free space.
+                    Err(error @ StoreError::Full(_)) => {
+                        tracing::warn!(%error, "cannot record the owner of an address");
+                    }
+                    stored => stored?,
+                }
+            }
+            Ok(())
+        })
+    }
+}
+
+impl AddressHolds {
+    /// Lets the next owner have an address, whatever names it.
+    pub(super) async fn release(&self, address: &Address) -> Result<(), StoreError> {
+        let is_taken = self.is_taken(address).await?;
+        let released = Owner {
+            is_released: true,
+            ..Owner::default()
+        };
+        let mut changes = Vec::new();
+        for name in address_in_all_domains(&*self.directory, address).await? {
+            changes.push(policies::delete(key(&name)));
+        }
+        if is_taken && let Some(primary) = changes.pop() {
+            changes.push(policies::put(primary.key, &released));
+        }
+        self.store(changes).await
+    }
+
+    async fn find_holds(
+        &self,
+        mut claims: Vec<AddressClaim>,
+    ) -> Result<BTreeMap<Address, String>, StoreError> {
+        let version = self
+            .directory
+            .setting(&Owner::KIND.version_setting())
+            .await?;
+        claims.retain(|claim| claim.takes_over || version.is_some());
+        let mut reused = Vec::new();
+        for batch in claims.chunks(BATCH) {
+            let checks = Vec::from_iter(batch.iter().map(|claim| self.is_reuse(claim)));
+            let verdicts = try_join_all(checks).await?;
+            for (claim, is_reuse) in batch.iter().zip(verdicts) {
+                reused.extend(is_reuse.then(|| claim.address.to_lowercase()));
+            }
+        }
+        let mut holds = Box::pin(self.find_references(&reused)).await?;
+        for (address, reason) in &mut holds {
+            *reason = format!(
+                "{address} is held back from a new owner: {reason}; correct that, or run `mailrook \
+                 account release {address}`"
+            );
+        }
+        Ok(holds)
+    }
+
+    /// True if the address has had an owner, and the claim has no recipient in common with it.
+    async fn is_reuse(&self, claim: &AddressClaim) -> Result<bool, StoreError> {
+        let address = &claim.address.to_lowercase();
+        // RFC 2142 §4, §5: these name a function, and must always be assignable.
+        if [SETTING_POSTMASTER, SETTING_ABUSE].contains(&address.local.as_str()) {
+            return Ok(false);
+        }
+        let former = match self.former_owner(address).await? {
+            Some(former) if former.is_released => return Ok(false),
+            _ if claim.takes_over => self.recipients(std::slice::from_ref(address)).await?,
+            Some(former) => former,
+            None => return Ok(false),
+        };
+        if self.is_taken(address).await? != claim.takes_over {
+            return Ok(false);
+        }
+        let mut next = self.recipients(&claim.targets).await?;
+        next.accounts.extend(&claim.accounts);
+        for id in &former.accounts {
+            let current = current_account(&*self.directory, *id).await?;
+            if current.is_some_and(|record| next.accounts.contains(&record.id)) {
+                return Ok(false);
+            }
+        }
+        Ok(former.others.is_disjoint(&next.others))
+    }
+
+    /// Reads the record of an address, which may be under a former name of its domain.
+    async fn former_owner(&self, address: &Address) -> Result<Option<Owner>, StoreError> {
+        let mut names = address_in_all_domains(&*self.directory, address).await?;
+        while let Some(name) = names.pop() {
+            if let Some(stored) = policies::get::<Owner>(&*self.directory, key(&name)).await? {
+                return Ok(Some(stored.value));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Builds the record of an address's present owner; `None` if it has none.
+    async fn record_of(&self, address: &Address) -> Result<Option<PolicyChange>, StoreError> {
+        if !self.is_taken(address).await? {
+            return Ok(None);
+        }
+        let all = self.recipients(std::slice::from_ref(address)).await?;
+        let owner = Owner {
+            accounts: all.accounts.into_iter().take(RECIPIENTS_MAX).collect(),
+            others: all.others.into_iter().take(RECIPIENTS_MAX).collect(),
+            is_released: false,
+        };
+        Ok(Some(policies::put(key(address), &owner)))
+    }
+
+    async fn is_taken(&self, address: &Address) -> Result<bool, StoreError> {
+        let address = self
+            .directory
+            .canonical_address(address)
+            .await?
+            .to_lowercase();
+        if self.directory.account_by_address(&address).await?.is_some() {
+            return Ok(true);
+        }
+        let aliases = self.directory.traversed_aliases(&address).await?;
+        Ok(aliases.iter().any(|alias| alias.to_lowercase() == address))
+    }
+
+    async fn recipients(&self, addresses: &[Address]) -> Result<Owner, StoreError> {
+        let (mut ids, mut others) = (BTreeSet::new(), Vec::new());
+        for address in addresses {
+            match self.directory.resolve(address).await? {
+                RecipientResolution::Local {
+                    accounts,
+                    elsewhere,
+                    external,
+                } => {
+                    ids.extend(accounts.iter().map(|to| to.account));
+                    others.extend(elsewhere);
+                    for to in external {
+                        ids.extend(to.account);
+                        others.extend(to.account.is_none().then_some(to.address));
+                    }
+                }
+                RecipientResolution::NotLocal => others.push(address.clone()),
+                RecipientResolution::NoSuchUser | RecipientResolution::TooManyTargets => {}
+            }
+        }
+        Ok(Owner {
+            accounts: ids,
+            others: others.iter().map(digest).collect(),
+            is_released: false,
+        })
+    }
+
+    /// Changes records. If the directory has no room for more, the oldest ones go.
+    async fn store(&self, changes: Vec<PolicyChange>) -> Result<(), StoreError> {
+        let directory = &*self.directory;
+        if changes.is_empty()
+            || !self.mailstore.has_feature(Feature::Policies).await?
+            || policies::change(directory, changes.clone()).await?.is_ok()
+        {
+            return Ok(());
+        }
+        let mut oldest = policies::records(directory, PolicySelection::Kind(Owner::KIND)).await?;
+        oldest.sort_by_key(|record| record.version);
+        oldest.truncate(EVICTED);
+        let evictions = Vec::from_iter(oldest.into_iter().map(|of| policies::delete(of.key)));
+        for batch in [evictions, changes] {
+            let changed = policies::change(directory, batch).await?;
+            changed.map_err(|refusal| StoreError::Internal(refusal.to_string()))?;
+        }
+        Ok(())
+    }
+}
+
+fn key(address: &Address) -> PolicyKey {
+    PolicyKey {
+        name: digest(address),
+        ..PolicyKey::of(Owner::KIND, PolicySubject::Site)
+    }
+}
+
+fn digest(address: &Address) -> String {
+    let hash = blake3::hash(address.to_lowercase().to_string().as_bytes());
+    hex::encode(&hash.as_bytes()[..16])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn former_owner_keeps_its_format() {
+        let golden = r#"{"accounts":[7],"others":["0a"],"is_released":false}"#;
+        let owner: Owner = serde_json::from_str(golden).unwrap();
+        assert_eq!(serde_json::to_string(&owner).unwrap(), golden);
+    }
+}

@@ -1,0 +1,132 @@
+//! Search for the references that would apply to the next owner of an address.
+
+use std::collections::{BTreeMap, HashMap};
+
+use mailrook_rules::{AliasSenders, MailboxPattern, Rule};
+use mailrook_sender::{RelayedSender, SenderRelay};
+use mailrook_store_api::{
+    DirectoryCalls, StoreError,
+    meta::{PolicySubject, meta_list},
+    policies,
+};
+use mailrook_types::Address;
+
+use super::{AddressHolds, address_in_all_domains, forwardings::Forwardings};
+
+/// Named addresses, each with a description of what names it.
+type References = Vec<(Address, String)>;
+
+impl AddressHolds {
+    /// Describes one reference to each of these addresses that has any. A script that cannot be
+    /// read counts for all of them.
+    pub(super) async fn find_references(
+        &self,
+        addresses: &[Address],
+    ) -> Result<BTreeMap<Address, String>, StoreError> {
+        let (directory, mut found) = (&*self.directory, BTreeMap::new());
+        if addresses.is_empty() {
+            return Ok(found);
+        }
+        let mut spellings: HashMap<Address, Address> = HashMap::new();
+        for address in addresses {
+            for name in address_in_all_domains(directory, address).await? {
+                spellings.insert(name, address.clone());
+            }
+        }
+        let delimiters = directory.recipient_delimiters().await?;
+        let meant_by = |named: &Address| -> Option<Address> {
+            let named = named.to_lowercase();
+            let users = delimiters.users(&named);
+            let mut names = [named].into_iter().chain(users);
+            names.find_map(|name| spellings.get(&name).cloned())
+        };
+        let mut references = self.in_settings().await?;
+        let is_meant = |named: &Address| meant_by(named).is_some();
+        let failure = self.add_redirects(&is_meant, &mut references).await?;
+        for (named, by) in references {
+            if let Some(address) = meant_by(&named) {
+                found
+                    .entry(address)
+                    .or_insert_with(|| format!("{by} names it"));
+            }
+        }
+        if let Some(failure) = failure {
+            for address in addresses {
+                found
+                    .entry(address.clone())
+                    .or_insert_with(|| failure.clone());
+            }
+        }
+        Ok(found)
+    }
+
+    /// Lists the addresses in rules, sender restrictions, relay hosts and configuration files.
+    async fn in_settings(&self) -> Result<References, StoreError> {
+        let (directory, mut found) = (&*self.directory, References::new());
+        for rule in policies::list::<Rule>(directory, None).await? {
+            let (id, conditions) = (&rule.value.id, &rule.value.conditions);
+            let patterns = conditions.sender.iter().chain(&conditions.recipient);
+            for address in patterns.filter_map(MailboxPattern::address) {
+                found.push((address, format!("the rule {id}")));
+            }
+        }
+        for senders in policies::list::<AliasSenders>(directory, None).await? {
+            if let PolicySubject::Alias(alias) = &senders.key.owner {
+                for address in senders
+                    .value
+                    .patterns
+                    .iter()
+                    .filter_map(MailboxPattern::address)
+                {
+                    found.push((address, format!("the sender restriction of {alias}")));
+                }
+            }
+        }
+        for relay in policies::list::<SenderRelay>(directory, None).await? {
+            if let Some(RelayedSender::Address(address)) = RelayedSender::from_key(&relay.key) {
+                found.push((address, "a relay host setting".to_owned()));
+            }
+        }
+        for node in self.node.with_published(directory).await? {
+            found.extend(
+                node.local_mail_to
+                    .map(|to| (to, "local.mail_to".to_owned())),
+            );
+        }
+        Ok(found)
+    }
+
+    /// Adds the redirects of scripts, and the forwarding targets that are not bound to an account.
+    /// Returns the description of a failure to read one.
+    async fn add_redirects(
+        &self,
+        selects: &(dyn Fn(&Address) -> bool + Sync),
+        found: &mut References,
+    ) -> Result<Option<String>, StoreError> {
+        let directory = &*self.directory;
+        let search = Forwardings::find(directory, &self.sieve, selects).await?;
+        for (record, onward) in search.found {
+            let user = record.address;
+            for (script, target) in onward.redirects {
+                found.push((target, format!("the Sieve script {script:?} of {user}")));
+            }
+            for target in onward.unbound {
+                found.push((target, format!("the forwarding of {user}")));
+            }
+        }
+        let mut owners = vec![(None, "the site".to_owned())];
+        for record in directory.list(meta_list::domains()).all().await? {
+            if record.alias_of.is_none() {
+                owners.push((Some(record.domain.clone()), record.domain.to_string()));
+            }
+        }
+        for (domain, owner) in owners {
+            let by = format!("a Sieve script of {owner}");
+            match self.sieve.shared_redirects(domain.as_ref()).await {
+                Ok(targets) => found.extend(targets.into_iter().map(|to| (to, by.clone()))),
+                Err(error) => return Ok(Some(format!("cannot read {by}: {error}"))),
+            }
+        }
+        Ok(search.failure)
+    }
+}
