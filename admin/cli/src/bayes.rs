@@ -286,6 +286,8 @@ async fn learn_files(
         MessageFiles::find(path).map_err(|error| unreadable(path, &error))?;
     for file in files {
         let octets = fs::read(&file).map_err(|error| unreadable(&file, &error))?;
+        message_files::check_boundaries(&octets)
+            .map_err(|why| CliError::Refused(format!("cannot read {}: {why}", file.display())))?;
         let found = match message_files::messages(&octets) {
             Ok(found) => found,
             Err(reason) if file == path => {

@@ -99,6 +99,17 @@ pub fn messages(file: &[u8]) -> Result<Vec<&[u8]>, &'static str> {
         .map_err(|_| "the mbox cannot be split into messages")
 }
 
+/// Fails if the file is an mbox whose messages cannot be told apart without a guess.
+pub fn check_boundaries(file: &[u8]) -> Result<(), String> {
+    let splitter = Splitter::new(file, file.len()).ok();
+    match splitter.and_then(|splitter| splitter.survey().ambiguity()) {
+        Some(ambiguity) => Err(format!(
+            "{ambiguity}; split the file there if it does, and otherwise put a space before `From `"
+        )),
+        None => Ok(()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -132,6 +143,13 @@ mod tests {
             2
         );
         assert!(split("").is_empty());
+    }
+
+    #[test]
+    fn ambiguous_mbox_is_refused_with_the_line() {
+        let file = b"From a Tue Mar  3 09:00:00 2015\nTo: a\n\nFrom b\nTo: b\n";
+        assert!(check_boundaries(file).unwrap_err().contains("line 4"));
+        assert_eq!(check_boundaries(b"To: a\n\nFrom b\nTo: b\n"), Ok(()));
     }
 
     #[test]

@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use super::{
     CliError, Context,
-    message_files::{MessageFiles, messages},
+    message_files::{MessageFiles, check_boundaries, messages},
     output::{counted, escaped, human_bytes},
 };
 
@@ -71,7 +71,8 @@ fn import_path(
     }
     for file in found.files {
         let name = file.display().to_string();
-        let content = match read(&file) {
+        let checked = read(&file).and_then(|content| check_boundaries(&content).map(|()| content));
+        let content = match checked {
             Ok(content) => content,
             Err(cause) => {
                 outcomes.push(rejected(name, cause));

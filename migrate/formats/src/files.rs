@@ -14,7 +14,7 @@ use rustix::{
     io::Errno,
 };
 
-use crate::{MESSAGE_BYTES_MAX, Problem};
+use crate::{MESSAGE_BYTES_MAX, Problem, compression::decompress, mbox::LOOKAHEAD_BYTES};
 
 /// Reason for not reading a symbolic link.
 pub(crate) const SYMLINK: &str =
@@ -69,6 +69,15 @@ pub(crate) fn read(file: &File) -> io::Result<Vec<u8>> {
     file.take(MESSAGE_BYTES_MAX as u64)
         .read_to_end(&mut content)?;
     Ok(content)
+}
+
+/// Reads enough of a possibly compressed file to recognise mail.
+pub(crate) fn read_start(path: &Path) -> io::Result<Vec<u8>> {
+    let mut start = Vec::new();
+    decompress(open(path)?)?
+        .take(LOOKAHEAD_BYTES as u64)
+        .read_to_end(&mut start)?;
+    Ok(start)
 }
 
 fn checked_len(file: &File) -> io::Result<usize> {

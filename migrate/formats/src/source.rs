@@ -22,6 +22,8 @@ pub struct Source {
     pub subscriptions: Option<Vec<Levels>>,
     /// Files and directories that may hold mail, but cannot be read.
     pub problems: Vec<Problem>,
+    /// Files that look like mail, but that no mail server would show.
+    pub skipped: Vec<Problem>,
     /// True if [`Export`](crate::Export) wrote the files, so that special uses need no guessing.
     pub is_export: bool,
     /// Accounts that the manifest of an export lists.
@@ -40,6 +42,7 @@ pub struct SourceFolder {
     /// Number of messages according to the manifest, or 0.
     listed_messages: u64,
     format: Format,
+    ambiguous_from: Option<mbox::AmbiguousFrom>,
 }
 
 /// Open folder.
@@ -83,6 +86,13 @@ impl Source {
         Ok(source)
     }
 
+    /// Sets the meaning of ambiguous `From ` lines. Without one, an mbox that has any fails to open.
+    pub fn resolve_ambiguous_from(&mut self, meaning: Option<mbox::AmbiguousFrom>) {
+        for folder in &mut self.folders {
+            folder.ambiguous_from = meaning;
+        }
+    }
+
     pub(crate) fn add(&mut self, format: Format, levels: Levels, path: PathBuf) {
         self.folders.push(SourceFolder {
             levels,
@@ -90,6 +100,7 @@ impl Source {
             listed: Folder::default(),
             listed_messages: 0,
             format,
+            ambiguous_from: None,
         });
     }
 
@@ -145,7 +156,7 @@ impl SourceFolder {
     pub fn open(&self) -> Result<FolderReader, Problem> {
         let mut reader = match self.format {
             Format::Maildir => maildir::open_folder(&self.path)?,
-            Format::Mbox => mbox::open_file(&self.path, &self.listed)?,
+            Format::Mbox => mbox::open_file(&self.path, &self.listed, self.ambiguous_from)?,
         };
         reader.folder.special_use = self.listed.special_use;
         reader.entries = self.report_missing(reader.entries);

@@ -340,6 +340,26 @@ fn mbox_import_maps_files_and_gmail_labels_to_folders_and_skips_bad_files() {
     assert_eq!(json!(used), expected);
     assert!(!found.contains_key("All mail"));
     assert_eq!(list(&mut imap, "LSUB \"\" Work/2020").len(), 1);
+
+    // An ambiguous file adds nothing until the option settles it.
+    let file = directory.path().join("Odd");
+    fs::write(
+        &file,
+        "From a Tue Mar  3 09:00:00 2015\nTo: a\n\nFrom b\nTo: b\n",
+    )
+    .unwrap();
+    let source = format!("mbox:{}", file.display());
+    let import = ["import", &account.user, "--from", &source];
+    let (status, report, _) = run(&node, &import, "");
+    assert_eq!((status, total(&report, "copied")), (1, 0));
+    assert!(
+        report["failures"].to_string().contains("line 4"),
+        "{report}"
+    );
+    let settled = [&import[..], &["--ambiguous-from", "separator"]].concat();
+    for copied in [2, 0] {
+        assert_eq!(total(&succeed(&node, &settled), "copied"), copied);
+    }
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Folder names: as directories, and in the list of subscriptions.
 
 use std::{
+    ffi::OsString,
     io::{self, Write},
     path::{Path, PathBuf},
 };
@@ -8,7 +9,7 @@ use std::{
 use mailrook_imap_proto::utf7;
 use mailrook_types::MailboxName;
 
-use crate::{Format, Levels, Problem, Source, files};
+use crate::{Format, Levels, Problem, Source, files, mbox::starts_like_mail};
 
 /// Escapes for characters that are not allowed in a folder's directory name: in hex by Dovecot's
 /// listescape plugin, and in octal by Courier 5.
@@ -38,6 +39,7 @@ pub(crate) fn find_folders(root: &Path, source: &mut Source) -> Result<(), Probl
         ));
     }
     let mut pending: Vec<(PathBuf, Levels)> = vec![(root.to_owned(), Levels::new())];
+    let mut strays = Vec::new();
     while let Some((directory, levels)) = pending.pop() {
         let entries = match files::list(&directory) {
             Ok(entries) => entries,
@@ -53,6 +55,10 @@ pub(crate) fn find_folders(root: &Path, source: &mut Source) -> Result<(), Probl
             let (path, name) = (directory.join(&name), name.as_encoded_bytes());
             if matches!(name, b"cur" | b"new" | b"tmp") && !is_folder(&path) {
                 has_messages |= name != b"tmp";
+                for child in check_unread(&path, source) {
+                    let own = vec![name.to_vec(), decode_level(child.as_encoded_bytes())];
+                    pending.push((path.join(child), [levels.clone(), own].concat()));
+                }
             } else if name == b"courierimapkeywords" && !is_folder(&path) {
                 // It may have a file for each message, and holds no folder.
             } else if kind.is_dir() || (kind.is_symlink() && is_folder(&path)) {
@@ -61,6 +67,10 @@ pub(crate) fn find_folders(root: &Path, source: &mut Source) -> Result<(), Probl
                     None => vec![decode_level(name)],
                 };
                 pending.push((path, [levels.clone(), own].concat()));
+            } else if is_mail(&path) {
+                let reason = "this mail is not directly in `cur` or `new`; move a message there, \
+                    and import an mbox file with mbox:FILE";
+                strays.push(Problem::at(&path, reason));
             }
         }
         if has_messages {
@@ -74,6 +84,7 @@ pub(crate) fn find_folders(root: &Path, source: &mut Source) -> Result<(), Probl
              for mbox files, use mbox:DIR",
         ));
     }
+    source.problems.extend(strays);
     match read_subscriptions(root, source) {
         Ok(subscriptions) => source.subscriptions = subscriptions,
         Err(problem) => source.problems.push(problem),
@@ -96,6 +107,32 @@ pub(crate) fn write_subscriptions(root: &Path, names: &[MailboxName]) -> io::Res
         .map(|name| encode_name(name, "\t") + "\n")
         .collect();
     files::create(&root.join("subscriptions"))?.write_all(format!("V\t2\n\n{lines}").as_bytes())
+}
+
+/// Records the mail in `cur`, `new` or `tmp` that readers ignore, and returns the subdirectories.
+fn check_unread(directory: &Path, source: &mut Source) -> Vec<OsString> {
+    let (is_temporary, mut subdirectories) = (directory.ends_with("tmp"), Vec::new());
+    let reason = match is_temporary {
+        true => "skipped as an unfinished delivery; to import it, move it to `new`",
+        false => "skipped as a hidden file; to import it, remove the dot from its name",
+    };
+    // The folder's reader reports it if `cur` or `new` cannot be listed.
+    let _ = files::visit(directory, |name, kind| {
+        let is_ignored = is_temporary || name.as_encoded_bytes().starts_with(b".");
+        if kind.is_dir() {
+            subdirectories.push(name);
+        } else if is_ignored && is_mail(&directory.join(&name)) {
+            source
+                .skipped
+                .push(Problem::at(&directory.join(name), reason));
+        }
+        Ok(())
+    });
+    subdirectories
+}
+
+fn is_mail(path: &Path) -> bool {
+    files::read_start(path).is_ok_and(|start| starts_like_mail(&start))
 }
 
 fn is_folder(directory: &Path) -> bool {

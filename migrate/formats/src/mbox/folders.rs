@@ -7,10 +7,7 @@
 //! | Apple Mail | `A.mbox/mbox` | `A/B.mbox/mbox` |
 //! | Mailrook | `A.mbox` | `A/B.mbox` |
 
-use std::{
-    io::Read,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use crate::{
     Format, Levels, Problem, Source, files, maildir::parse_subscriptions, manifest::Manifest,
@@ -43,8 +40,8 @@ pub(crate) fn find_folders(root: &Path, source: &mut Source) -> Result<(), Probl
     if has_subdirectories && (!source.is_export || root.join("subscriptions").is_file()) {
         return Err(Problem::at(root, "this is a Maildir; use maildir:DIR"));
     }
-    let mut pending: Vec<(PathBuf, Levels)> = vec![(root.to_owned(), Levels::new())];
-    while let Some((directory, levels)) = pending.pop() {
+    let mut pending: Vec<(PathBuf, Levels, bool)> = vec![(root.to_owned(), Levels::new(), false)];
+    while let Some((directory, levels, is_hidden)) = pending.pop() {
         let entries = match files::list(&directory) {
             Ok(entries) => entries,
             Err(problem) if directory == root => return Err(problem),
@@ -59,16 +56,23 @@ pub(crate) fn find_folders(root: &Path, source: &mut Source) -> Result<(), Probl
             .is_some_and(|extension| extension == "mbox");
         for (name, kind) in entries {
             let (path, name) = (directory.join(&name), name.as_encoded_bytes());
-            let is_metadata = name.starts_with(b".")
+            let is_metadata = is_hidden
+                || name.starts_with(b".")
                 || METADATA_SUFFIXES
                     .iter()
                     .any(|suffix| name.ends_with(suffix.as_bytes()));
             let child = |name: &[u8]| [levels.clone(), vec![files::decode_level(name)]].concat();
             if kind.is_dir() {
                 let holds_mail = name.ends_with(b".sbd") || name.ends_with(b".mbox");
-                let is_index = name.starts_with(b".") || name.ends_with(b".mozmsgs");
-                if holds_mail || !is_index || source.is_export {
-                    pending.push((path, child(strip(name, &[".sbd", ".mbox"]))));
+                let is_derived = name.ends_with(b".mozmsgs")
+                    || matches!(name, b".imap" | b".git" | b".snapshot" | b".zfs");
+                let hides = name.starts_with(b".") && !holds_mail && !source.is_export;
+                if !is_derived || source.is_export {
+                    pending.push((
+                        path,
+                        child(strip(name, &[".sbd", ".mbox"])),
+                        is_hidden || hides,
+                    ));
                 }
             } else if is_apple && name == b"mbox" {
                 source.add(Format::Mbox, levels.clone(), path);
@@ -113,7 +117,8 @@ fn strip<'a>(name: &'a [u8], suffixes: &[&str]) -> &'a [u8] {
 }
 
 fn starts_like_mbox(path: &Path) -> bool {
-    let mut start = [0; 5];
-    let read = files::open(path).and_then(|mut file| file.read_exact(&mut start));
-    read.is_ok() && start == *b"From "
+    files::read_start(path).is_ok_and(|start| {
+        let text = start.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&start);
+        text.trim_ascii_start().starts_with(b"From ")
+    })
 }

@@ -1,5 +1,7 @@
 //! mbox files (RFC 4155), and directories of them.
 
+mod ambiguity;
+mod boundary;
 mod folders;
 mod reader;
 mod separator;
@@ -7,6 +9,8 @@ mod splitter;
 mod takeout;
 mod writer;
 
+pub use ambiguity::{AmbiguousFrom, Survey};
+pub(crate) use boundary::{LOOKAHEAD_BYTES, starts_like_mail};
 pub(crate) use folders::find_folders;
 pub use folders::folder_path;
 pub(crate) use reader::open_file;

@@ -1,13 +1,18 @@
 //! Turns the messages of an mbox into messages with metadata. The fields that hold the metadata are
 //! removed: they were never part of the message.
 
-use std::{io::Read, path::Path};
+use std::{
+    io::{Read, Seek},
+    path::Path,
+};
 
 use mailrook_mime::{HeaderField, normalize_message, parse_header_fields, to_crlf, unfold};
 use mailrook_types::{SystemFlags, Uid, UidValidity};
 
 use super::{
-    EXPORT_FIELD, RawMessage, SplitError, Splitter, X_STATUS_LETTERS, needs_quoting,
+    EXPORT_FIELD, RawMessage, SplitError, Splitter, X_STATUS_LETTERS,
+    ambiguity::{AmbiguousFrom, Overrides},
+    needs_quoting,
     separator::{self, Origin},
     takeout,
 };
@@ -40,10 +45,30 @@ const MOZILLA_FORWARDED: u32 = 0x1000;
 const MOZILLA_IMAP_DELETED: u32 = 0x20_0000;
 
 /// Opens an mbox file. `listed` is what the manifest of an export says about it.
-pub(crate) fn open_file(path: &Path, listed: &Folder) -> Result<FolderReader, Problem> {
-    let file = files::open(path).map_err(|error| Problem::at(path, error))?;
-    verify(&file).map_err(|error| Problem::at(path, error))?;
-    let mut reader = read(file, &path.display().to_string())?;
+///
+/// An ambiguous file is refused as a whole, so that a second run finds no wrongly split messages.
+pub(crate) fn open_file(
+    path: &Path,
+    listed: &Folder,
+    ambiguous_from: Option<AmbiguousFrom>,
+) -> Result<FolderReader, Problem> {
+    let (name, failed) = (path.display().to_string(), |error: std::io::Error| {
+        Problem::at(path, error)
+    });
+    let mut file = files::open(path).map_err(failed)?;
+    verify(&file).map_err(failed)?;
+    let survey = split(file.try_clone().map_err(failed)?, &name)?.survey();
+    let overrides = match (survey.ambiguity(), ambiguous_from) {
+        (None, _) => Overrides::default(),
+        (Some(_), Some(meaning)) => survey.overrides(meaning),
+        (Some(ambiguity), None) => {
+            let remedy = "nothing was imported from this file: use --ambiguous-from separator \
+                or --ambiguous-from text";
+            return Err(Problem::at(path, format!("{ambiguity}; {remedy}")));
+        }
+    };
+    file.rewind().map_err(failed)?;
+    let mut reader = read_messages(split(file, &name)?.with_overrides(overrides), &name);
     reader.folder = match reader.folder.uid_validity {
         Some(_) => Folder {
             acl: listed.acl.clone(),
@@ -54,16 +79,22 @@ pub(crate) fn open_file(path: &Path, listed: &Folder) -> Result<FolderReader, Pr
     Ok(reader)
 }
 
-/// Reads an mbox, which may be compressed. `name` is used in locations.
+/// Reads an mbox, which may be compressed, in one pass and so without a check for ambiguous lines.
+/// `name` is used in locations.
 ///
 /// # Errors
 /// Fails if the stream is not an mbox.
 pub fn read(input: impl Read + 'static, name: &str) -> Result<FolderReader, Problem> {
+    Ok(read_messages(split(input, name)?, name))
+}
+
+fn split(input: impl Read + 'static, name: &str) -> Result<Splitter<Box<dyn Read>>, Problem> {
     let input = decompress(input).map_err(|error| Problem::new(name, error))?;
-    let splitter = Splitter::new(input, MESSAGE_BYTES_MAX);
-    let mut splitter = splitter
-        .map_err(|reason| Problem::new(name, reason))?
-        .peekable();
+    Splitter::new(input, MESSAGE_BYTES_MAX).map_err(|reason| Problem::new(name, reason))
+}
+
+fn read_messages(splitter: Splitter<Box<dyn Read>>, name: &str) -> FolderReader {
+    let mut splitter = splitter.peekable();
     let (mut folder, mut is_placeholder) = (Folder::default(), false);
     if let Some(Ok(first)) = splitter.peek() {
         (folder, is_placeholder) = read_folder(first);
@@ -73,6 +104,8 @@ pub fn read(input: impl Read + 'static, name: &str) -> Result<FolderReader, Prob
         last_uid: None,
         is_numbered: true,
     };
+    let reason = "skipped the first message, which holds only the old server's folder data";
+    let skipped = is_placeholder.then(|| Entry::Warning(Problem::new(name, reason)));
     let name = name.to_owned();
     let entries = (1_u64..)
         .zip(splitter.skip(is_placeholder.into()))
@@ -84,7 +117,10 @@ pub fn read(input: impl Read + 'static, name: &str) -> Result<FolderReader, Prob
                 }
                 Err(error) => return Entry::Failed(Problem::new(&name, error)),
             };
-            let location = format!("{name}, message {number} at byte {}", raw.offset);
+            let location = format!(
+                "{name}, message {number} at byte {}, line {}",
+                raw.offset, raw.line_number
+            );
             match parser.parse(&raw) {
                 None => Entry::Deleted,
                 Some(message) if message.content.is_empty() => {
@@ -93,10 +129,10 @@ pub fn read(input: impl Read + 'static, name: &str) -> Result<FolderReader, Prob
                 Some(message) => Entry::Message(location, message),
             }
         });
-    Ok(FolderReader {
+    FolderReader {
         folder,
-        entries: Box::new(entries),
-    })
+        entries: Box::new(skipped.into_iter().chain(entries)),
+    }
 }
 
 /// Reads the UIDVALIDITY and the last UID from the first message. The flag is true if that message
@@ -121,6 +157,7 @@ fn read_folder(first: &RawMessage) -> (Folder, bool) {
     // A received message is never the folder's pseudo-message, whatever fields its sender added.
     match find("X-IMAP")
         .filter(|_| find("Received").is_none())
+        .filter(|_| find("Subject").is_none_or(|field| text(&field).contains("INTERNAL DATA")))
         .and_then(parse)
     {
         Some(folder) => (folder, true),
@@ -194,9 +231,13 @@ fn read_foreign(raw: &RawMessage, message: &mut Message) -> Option<()> {
             Origin::Takeout => find(&TAKEOUT_FIELDS),
             _ => find(&SERVER_FIELDS).or(find(&THUNDERBIRD_FIELDS).filter(|_| is_above_trace)),
         };
+        // In another program's file, Thunderbird's status is the first field.
+        let may_delete = origin == Origin::Thunderbird || kept.is_empty();
         match metadata {
             Some(name) if seen_fields.contains(&name) => {}
-            Some("x-mozilla-status") if hex(&field) & MOZILLA_EXPUNGED != 0 => return None,
+            Some("x-mozilla-status") if may_delete && hex(&field) & MOZILLA_EXPUNGED != 0 => {
+                return None;
+            }
             Some("x-gmail-labels") => labels = Some(field.value),
             Some(_) => read_field(&field, message),
             None if raw.has_length && field.has_name("Content-Length") => {}

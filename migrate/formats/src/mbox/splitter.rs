@@ -1,13 +1,15 @@
 //! Finds the boundaries of messages in a stream.
 //!
 //! `Content-Length` is trusted if it points to a separator or the end of the file: Dovecot does not
-//! quote `From ` lines in a body. Otherwise a separator needs a date, and an empty line before it or
-//! a header field after it.
+//! quote `From ` lines in a body. Otherwise each `From ` line is classified, and the doubtful ones
+//! are recorded in a [`Survey`].
 
 use std::{fmt, io, io::Read};
 
 use super::{
     EXPORT_FIELD,
+    ambiguity::{Overrides, Survey},
+    boundary::{self, Boundary, LOOKAHEAD_BYTES, Position, Style, is_empty_line},
     separator::{self, Origin, starts_with_field},
 };
 
@@ -31,8 +33,12 @@ pub struct Splitter<R> {
     /// Error that ended the input, reported with the message that it cut off.
     error: Option<io::Error>,
     message_bytes_max: usize,
-    /// True if the first separator has no date, in which case later separators need no date either.
-    is_undated: bool,
+    /// Number of the line in which the unconsumed bytes start.
+    line_number: u64,
+    /// Style of the first separator.
+    style: Style,
+    overrides: Overrides,
+    survey: Survey,
 }
 
 /// Message as it is in the file.
@@ -40,6 +46,8 @@ pub struct Splitter<R> {
 pub struct RawMessage {
     /// Offset of the separator in the stream.
     pub offset: u64,
+    /// Line number of the separator, from 1.
+    pub line_number: u64,
     /// Separator line, with its ending.
     pub separator: Vec<u8>,
     /// Bytes after the separator, without the final empty line.
@@ -82,7 +90,10 @@ impl<R: Read> Splitter<R> {
             is_at_end: false,
             error: None,
             message_bytes_max,
-            is_undated: false,
+            line_number: 1,
+            style: Style::default(),
+            overrides: Overrides::default(),
+            survey: Survey::default(),
         };
         let head = splitter.peek(0, LINE_BYTES_MAX);
         let text = head
@@ -98,8 +109,18 @@ impl<R: Read> Splitter<R> {
         if first.trim_ascii_end().contains(&b'\r') {
             return Err("the file has bare CR line endings; convert it with tr '\\r' '\\n'");
         }
-        splitter.is_undated = separator::date(first).is_none() && first.trim_ascii() != b"From";
+        splitter.style = Style::of(first);
         Ok(splitter)
+    }
+
+    /// Reads the whole stream to find its ambiguous lines.
+    pub fn survey(mut self) -> Survey {
+        self.by_ref().for_each(drop);
+        self.survey
+    }
+
+    pub(super) fn with_overrides(self, overrides: Overrides) -> Splitter<R> {
+        Splitter { overrides, ..self }
     }
 
     /// Returns `len` bytes starting at `at`, or fewer at the end of the stream.
@@ -126,42 +147,57 @@ impl<R: Read> Splitter<R> {
     }
 
     fn consume(&mut self, len: usize) {
+        let lines = memchr::memchr_iter(b'\n', self.peek(0, len)).count();
+        self.line_number += lines as u64;
         self.start += len;
         self.offset += len as u64;
     }
 
-    /// True if the line at `at` starts a message.
-    fn is_separator(&mut self, at: usize, follows_empty_line: bool) -> bool {
-        let line = self.line(at);
-        if !line.starts_with(b"From ") {
-            return false;
-        }
-        let (has_date, is_bare) = (
-            separator::date(line).is_some(),
-            matches!(line.trim_ascii(), b"From" | b"From -"),
-        );
-        let (len, needs_no_date) = (line.len(), is_bare || self.is_undated);
-        let next = self.line(at + len);
-        // Thunderbird omits the empty line after some messages.
-        let is_thunderbird =
-            next.starts_with(b"X-Mozilla-Status:") || next.starts_with(b"X-Account-Key:");
-        (follows_empty_line || is_thunderbird)
-            && (has_date || (needs_no_date && starts_with_field(next)))
+    fn classify(&mut self, at: usize, position: Position) -> Boundary {
+        let style = self.style;
+        boundary::classify(self.peek(at, LOOKAHEAD_BYTES), position, style)
     }
 
-    /// True if the line at `at` is a dated `From ` line before a header. Netscape writes no empty
-    /// line between messages, and concatenated files may lack it.
-    fn precedes_header(&mut self, at: usize) -> bool {
-        let line = self.line(at);
-        let is_dated = line.starts_with(b"From ") && separator::date(line).is_some();
-        let next = at + line.len();
-        is_dated && starts_with_field(self.line(next))
+    /// True if a line of this class starts a message. Records the line if that is in doubt.
+    fn splits_at(&mut self, class: Boundary, line_number: u64) -> bool {
+        match class {
+            Boundary::Separator => true,
+            Boundary::Text => false,
+            Boundary::Unspaced => {
+                self.survey.unspaced.add(line_number);
+                !self.overrides.joins_unspaced
+            }
+            Boundary::Irregular => {
+                self.survey.irregular.add(line_number);
+                self.overrides.splits_irregular
+            }
+        }
+    }
+
+    /// True if the message that ends at `end` contains possible separators, which are recorded.
+    fn encloses_separator(&mut self, end: usize) -> bool {
+        let (mut at, mut number, mut position) = (0, self.line_number, Position::Trace);
+        let (mut starts_line, mut is_found) = (true, false);
+        while at < end {
+            let line = self.line(at);
+            let (len, is_whole, next) = (line.len(), line.ends_with(b"\n"), position.after(line));
+            if starts_line {
+                if line.starts_with(b"From ") && self.classify(at, position) != Boundary::Text {
+                    self.survey.enclosed.add(number);
+                    is_found = true;
+                }
+                position = next;
+            }
+            (at, starts_line) = (at + len, is_whole);
+            number += u64::from(is_whole);
+        }
+        is_found
     }
 
     /// Returns the ends of the message and of the empty line after it, if `Content-Length` is right.
     fn declared_end(&mut self) -> Option<(usize, usize)> {
         let (mut at, mut length, mut starts_line) = (0, None, true);
-        let bytes_max = self.message_bytes_max;
+        let (bytes_max, mut is_from_writer) = (self.message_bytes_max, false);
         loop {
             let line = self.line(at);
             at += line.len();
@@ -183,6 +219,8 @@ impl<R: Read> Splitter<R> {
                     .ok()
                     .and_then(|value| value.trim().parse::<usize>().ok());
             }
+            // Dovecot and mutt write these fields, and replace the sender's length with their own.
+            is_from_writer |= starts_line && boundary::starts_with_any(line, &["X-UID:", "Lines:"]);
             starts_line = line.ends_with(b"\n");
         }
         let mut end = at.checked_add(length?).filter(|end| *end <= bytes_max)?;
@@ -195,27 +233,42 @@ impl<R: Read> Splitter<R> {
                 (end, next, starts_line) = (next, next + line.len(), true);
             }
         }
-        let is_right = self.line(next).is_empty() || (starts_line && self.is_separator(next, true));
-        is_right.then_some((end, next))
+        let is_right = self.line(next).is_empty()
+            || (starts_line && self.classify(next, Position::AfterEmptyLine) != Boundary::Text);
+        let is_doubtful = is_right && !is_from_writer && self.encloses_separator(end);
+        let is_overridden = is_doubtful && self.overrides.splits_enclosed;
+        (is_right && !is_overridden).then_some((end, next))
     }
 
     /// Returns the ends of the message and of the empty line after it. A message that is too large
     /// is consumed in part.
     fn find_end(&mut self) -> (usize, usize) {
         let (mut end, mut at, mut starts_line) = (0, 0, true);
-        // Some gateways leave a second `From ` line in the header.
-        let mut is_in_body = false;
+        let (mut number, mut position, mut is_export) = (self.line_number, Position::Trace, false);
         loop {
             let line = self.line(at);
             let (len, is_empty, is_whole) =
                 (line.len(), is_empty_line(line), line.ends_with(b"\n"));
-            let starts_message = starts_line
-                && line.starts_with(b"F")
-                && (self.is_separator(at, end < at) || (is_in_body && self.precedes_header(at)));
-            if len == 0 || starts_message {
+            is_export |= line.starts_with(EXPORT_FIELD);
+            let (next, within) = (position.after(line), boundary::find_within(line));
+            let class = match starts_line && line.starts_with(b"From ") {
+                true => self.classify(at, position),
+                false => Boundary::Text,
+            };
+            if len == 0 || self.splits_at(class, number) {
                 return (end, at);
             }
-            is_in_body |= starts_line && is_empty;
+            // An export may have any content, and its manifest reveals merged messages.
+            if let Some(within) = within.filter(|_| !is_export)
+                && boundary::starts_like_mail(self.peek(at + within, LOOKAHEAD_BYTES))
+                && self.splits_at(Boundary::Irregular, number)
+            {
+                return (at + within, at + within);
+            }
+            if starts_line {
+                position = next;
+            }
+            number += u64::from(is_whole);
             end = if starts_line && is_empty {
                 at
             } else {
@@ -235,6 +288,7 @@ impl<R: Read> Iterator for Splitter<R> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let (offset, separator) = (self.offset, self.line(0).to_vec());
+        let line_number = self.line_number;
         self.consume(separator.len());
         let content_offset = self.offset;
         // Takeout writes no `Content-Length`, so any such field is the sender's.
@@ -251,18 +305,18 @@ impl<R: Read> Iterator for Splitter<R> {
         if separator.is_empty() {
             return None;
         }
+        self.survey.messages += 1;
+        self.survey.lacks_length |= declared.is_none();
+        self.survey.ends_with_empty_line = end < next;
         let message = content.map(|content| RawMessage {
             offset,
+            line_number,
             separator,
             content,
             has_length: declared.is_some(),
         });
         Some(message.ok_or(SplitError::TooLarge(offset)))
     }
-}
-
-fn is_empty_line(line: &[u8]) -> bool {
-    matches!(line, b"\n" | b"\r\n")
 }
 
 /// Describes a file that does not start with a separator.

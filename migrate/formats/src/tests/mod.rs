@@ -1,6 +1,7 @@
 //! Tests of the readers on real servers' files and on odd ones, and of export followed by import.
 
 mod compression;
+mod foreign;
 mod maildir;
 mod mbox;
 mod round_trip;
