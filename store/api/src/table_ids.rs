@@ -106,6 +106,8 @@ table_ids! {
     HAM_CHECKS = SharedTableId(68);
     /// Each account's reported and rescued senders, and its correspondents: `filter/inbound`.
     SENDER_HISTORY = SharedTableId(69);
+    /// Times at which mailboxes became an account's Trash and Junk: `admin/server`.
+    EXPIRY_STARTS = SharedTableId(74);
     /// IDs of the shared mailboxes to which each account subscribes: `store/api`.
     SHARED_SUBSCRIPTIONS = SharedTableId(82);
 }

@@ -1,4 +1,5 @@
-//! Expiry of mail in Trash and Junk, by the time at which it came into that mailbox (SAVEDATE).
+//! Expiry of mail in Trash and Junk, by the time at which it came into that mailbox (SAVEDATE),
+//! or at which the mailbox got its special use if that is later.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -15,7 +16,7 @@ use mailrook_types::{AccountId, Address, Domain, MailboxId, SpecialUse, Timestam
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
-use super::{CONCURRENCY, edited, expiry_clock::ExpiryClock, shown};
+use super::{CONCURRENCY, edited, expiry_clock::ExpiryClock, expiry_start::ExpiryStarts, shown};
 use crate::request_handler::{AdminError, RequestHandler};
 
 /// Maximum autoexpunge age that can be set: a hundred years.
@@ -141,7 +142,13 @@ impl RequestHandler {
         record: &AccountRecord,
         ages: &[(SpecialUse, Duration)],
         clock: &ExpiryClock,
+        now: Timestamp,
     ) -> Result<(), AdminError> {
+        let Some(list) = self.mailstore.mailboxes(record.id).await? else {
+            return Ok(());
+        };
+        // Also for an exempt account, whose exemption may end.
+        let starts = ExpiryStarts::observe(&*self.tables, record.id, &list.mailboxes, now).await?;
         if ages.is_empty() {
             return Ok(());
         }
@@ -155,13 +162,15 @@ impl RequestHandler {
         {
             return Ok(());
         }
-        let list = self.mailstore.mailboxes(record.id).await?;
-        for mailbox in list.unwrap_or_default().mailboxes {
+        for mailbox in list.mailboxes {
             let found = ages.iter().find(|(of, _)| Some(*of) == mailbox.special_use);
             let Some((_, age)) = found.filter(|_| mailbox.status.messages > 0) else {
                 continue;
             };
             let (cutoff, now) = (clock.cutoff(*age), clock.now());
+            if !starts.is_before(mailbox.status.id, cutoff) {
+                continue;
+            }
             let messages = (self.expunge_before(record.id, mailbox.status.id, cutoff, now)).await?;
             if messages > 0 {
                 let (user, mailbox) = (&record.address, mailbox.name.to_string());

@@ -6,6 +6,7 @@
 mod autoexpunge;
 mod defaults;
 mod expiry_clock;
+mod expiry_start;
 mod sweep;
 mod usage;
 mod warnings;

@@ -237,7 +237,9 @@ impl Visit<'_> {
         let is_served = record.home.is_here() && !is_staged;
         // Expiry comes first, as it may make a warning unnecessary.
         let expired = match self.clock {
-            Some(clock) if is_served => admin.expire_mail(record, &self.ages, clock).await,
+            Some(clock) if is_served => {
+                admin.expire_mail(record, &self.ages, clock, self.now).await
+            }
             _ => Ok(()),
         };
         let usage = match self.limit {

@@ -279,6 +279,40 @@ async fn age_counts_from_the_move_and_not_across_a_clock_jump() {
 }
 
 #[tokio::test]
+async fn age_counts_from_a_change_of_special_use_but_not_of_name() {
+    let mut site = Site::new().await;
+    for mailbox in ["Archive", "Junk", "Trash"] {
+        site.append(ANN, mailbox, 1).await;
+    }
+    site.run_hours(30).await;
+    let (archive, trash) = (
+        site.status(ANN, "Archive").await.id,
+        site.status(ANN, "Trash").await.id,
+    );
+    let make_trash = |mailbox| AccountOperation::SetSpecialUse {
+        mailbox,
+        special_use: Some(mailrook_types::SpecialUse::Trash),
+    };
+    site.change(ANN, make_trash(archive)).await;
+    for (from, to) in [("Trash", "Old"), ("Archive", "Trash"), ("Junk", "Spam")] {
+        let [from, to] = [from, to].map(|name| MailboxName::parse(name).unwrap());
+        site.change(ANN, AccountOperation::RenameMailbox { from, to })
+            .await;
+    }
+    site.set("autoexpunge-set", json!({"trash_days": 1, "junk_days": 1}))
+        .await;
+    site.run_hours(1).await;
+    assert_eq!(site.count(ANN, "Spam").await, 0);
+    for (id, name) in [(archive, "Trash"), (trash, "Old")] {
+        site.change(ANN, make_trash(id)).await;
+        site.run_hours(22).await;
+        assert_eq!(site.count(ANN, name).await, 1, "{name}");
+        site.run_hours(5).await;
+        assert_eq!(site.count(ANN, name).await, 0, "{name}");
+    }
+}
+
+#[tokio::test]
 async fn a_failing_account_is_named_and_does_not_stop_the_others() {
     let mut site = Site::new().await;
     site.append(ANN, "Trash", 1).await;

@@ -1,0 +1,94 @@
+//! Time since which a mailbox has been an account's Trash or Junk.
+//!
+//! Shards do not store it, so the sweep records when it first sees another mailbox in the role.
+//! That is never earlier than the change, whichever protocol or version made it.
+
+use std::time::Duration;
+
+use mailrook_store_api::{
+    SharedTables,
+    shard::MailboxInfo,
+    shared_state::{Codec, Table},
+    table_ids::EXPIRY_STARTS,
+};
+use mailrook_types::{AccountId, MailboxId, SpecialUse, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use crate::request_handler::AdminError;
+
+const STARTS: Table<ExpiryStarts> = Table::new(EXPIRY_STARTS, Codec::JSON);
+
+/// Lifetime of a record, so that the records of removed accounts expire.
+const RECORD_LIFETIME: Duration = Duration::from_secs(180 * 86_400);
+/// Age at which a record is written again.
+const RECORD_RENEWAL: Duration = Duration::from_secs(30 * 86_400);
+
+/// Holders in an account without a record: the default mailboxes, numbered by name after INBOX.
+const DEFAULTS: [Holder; 2] = [
+    Holder {
+        special_use: SpecialUse::Junk,
+        mailbox: Some(MailboxId(4)),
+        since: Timestamp(0),
+    },
+    Holder {
+        special_use: SpecialUse::Trash,
+        mailbox: Some(MailboxId(6)),
+        since: Timestamp(0),
+    },
+];
+
+/// Trash and Junk of one account.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct ExpiryStarts {
+    holders: [Holder; 2],
+    written: Timestamp,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Holder {
+    special_use: SpecialUse,
+    mailbox: Option<MailboxId>,
+    since: Timestamp,
+}
+
+impl ExpiryStarts {
+    /// Reads the account's record, and brings it up to date with its mailboxes.
+    pub(super) async fn observe(
+        tables: &dyn SharedTables,
+        account: AccountId,
+        mailboxes: &[MailboxInfo],
+        now: Timestamp,
+    ) -> Result<ExpiryStarts, AdminError> {
+        let key = account.0.to_be_bytes();
+        let before = STARTS.get(tables, &key).await?.unwrap_or(ExpiryStarts {
+            holders: DEFAULTS,
+            written: now,
+        });
+        let mut starts = ExpiryStarts {
+            written: now,
+            ..before
+        };
+        for holder in &mut starts.holders {
+            let current = mailboxes
+                .iter()
+                .find(|of| of.special_use == Some(holder.special_use));
+            let current = current.map(|mailbox| mailbox.status.id);
+            // A time in the future was recorded by a wrong clock.
+            if holder.mailbox != current || holder.since > now {
+                (holder.mailbox, holder.since) = (current, now);
+            }
+        }
+        if starts.holders != before.holders || now.distance(before.written) > RECORD_RENEWAL {
+            let expires = Some(now.saturating_add(RECORD_LIFETIME));
+            STARTS.put(&key, &starts, expires).apply(tables).await?;
+        }
+        Ok(starts)
+    }
+
+    /// True if the mailbox got its special use before `cutoff`.
+    pub(super) fn is_before(&self, mailbox: MailboxId, cutoff: Timestamp) -> bool {
+        self.holders
+            .iter()
+            .any(|of| of.mailbox == Some(mailbox) && of.since < cutoff)
+    }
+}
