@@ -357,7 +357,10 @@ impl Context {
         }
         let client = match &self.remote {
             Some(remote) => AdminClient::remote(remote.server().map_err(CliError::Usage)?),
-            None => AdminClient::new(&self.socket()?),
+            None => {
+                remote::reject_unused_token()?;
+                AdminClient::new(&self.socket()?)
+            }
         };
         Ok(self.client.get_or_init(|| client))
     }

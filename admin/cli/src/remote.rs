@@ -104,6 +104,18 @@ impl RemoteArguments {
     }
 }
 
+/// Rejects a token in the environment of a request to the local socket, which has the site role.
+pub(crate) fn reject_unused_token() -> Result<(), CliError> {
+    let mut names = [TOKEN_VARIABLE, TOKEN_FILE_VARIABLE].into_iter();
+    match names.find(|name| variable(name).is_some()) {
+        Some(name) => Err(CliError::Usage(format!(
+            "{name} needs --admin-url or {URL_VARIABLE}; unset it to manage the local server \
+             with the site role"
+        ))),
+        None => Ok(()),
+    }
+}
+
 /// Returns the error for a command that cannot act on a remote server.
 pub(crate) fn local_only() -> CliError {
     CliError::Usage(format!(

@@ -25,6 +25,7 @@ pub fn mailrook(arguments: &[&str]) -> Command {
         .args(arguments)
         .env_remove("MAILROOK_CONFIG")
         .env_remove("MAILROOK_ADMIN_URL")
+        .env_remove("MAILROOK_ADMIN_TOKEN")
         .env_remove("MAILROOK_ADMIN_TOKEN_FILE")
         .env_remove("MAILROOK_LOG")
         .env_remove("MAILROOK_PLANT")

@@ -107,6 +107,13 @@ fn remote_commands_never_fall_back_to_the_local_server() {
     ] {
         expect(command(line).env("MAILROOK_ADMIN_URL", &url), 2, text);
     }
+    for name in ["MAILROOK_ADMIN_TOKEN", "MAILROOK_ADMIN_TOKEN_FILE"] {
+        expect(
+            command("account list").env(name, "a"),
+            2,
+            "needs --admin-url",
+        );
+    }
     expect(&mut command("sendmail -bp --admin-url="), 2, local);
     expect(&mut command("stop --admin-url="), 2, "invalid --admin-url");
     expect(
