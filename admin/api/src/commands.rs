@@ -1028,7 +1028,8 @@ operations! {
             };
         }
 
-        /// Requests a change to migrations. `migration-list` shows the result.
+        /// Requests a change to migrations. `migration-list` shows the result. A cutover must name
+        /// all accounts that share folders with each other.
         MigrationChange {
             users: Vec<Address>,
             action: MigrationAction,
@@ -1818,6 +1819,9 @@ operations! {
         VacationSet {
             address: Address,
             vacation: VacationInfo,
+            /// Enables the response even if its text is blank or its end has passed, as a restore must.
+            #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+            force: bool,
         } => {
             operation: write "vacation-set" in Sieve;
             call: vacation_set -> (Box<AccountSieveInfo>, bool);

@@ -45,6 +45,7 @@ mod metric_history;
 mod migration;
 mod moves;
 mod namespace;
+pub mod new_address;
 mod openapi;
 mod operation;
 mod overview;
@@ -109,9 +110,9 @@ pub use mailrook_admin_types::*;
 pub use memory::NodeMemory;
 pub use metric_history::{HistoryRange, MetricHistory, MetricPoint};
 pub use migration::{
-    MIGRATION_BATCH_MAX, MIGRATION_PAGE_MAX, MIGRATION_PREVIEW_MAX, MigrationAccount,
-    MigrationAction, MigrationCheck, MigrationExceptions, MigrationInfo, MigrationOutcome,
-    MigrationPreview, MigrationState, MigrationSummary,
+    MIGRATION_BATCH_MAX, MIGRATION_CUTOVER_MAX, MIGRATION_PAGE_MAX, MIGRATION_PREVIEW_MAX,
+    MigrationAccount, MigrationAction, MigrationCheck, MigrationExceptions, MigrationInfo,
+    MigrationOutcome, MigrationPreview, MigrationState, MigrationSummary,
 };
 pub use moves::{
     AccountMoveInfo, AccountMoveRequest, AccountMoveRequestOutcome, AccountMoveTarget, ShardLoad,

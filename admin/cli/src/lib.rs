@@ -44,7 +44,6 @@ mod move_progress;
 mod moves;
 mod names;
 mod namespace;
-mod new_address;
 mod offboard;
 mod output;
 mod password;
@@ -81,6 +80,7 @@ use std::{
 use clap::Subcommand;
 use mailrook_admin_api::{
     AdminCall, AdminClient, AdminClientError, AdminReply, AdminRequest, ConsoleSession, Pages,
+    new_address,
 };
 use mailrook_config::{AdminSocketConfig, Config, ConfigError, DEFAULT_PATH};
 use mailrook_types::UnexpectedReply;

@@ -94,7 +94,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             };
             (
                 address.clone(),
-                AdminRequest::vacation_set(address, vacation),
+                AdminRequest::vacation_set(address, vacation, false),
             )
         }
     };

@@ -107,6 +107,7 @@ impl RequestHandler {
 
     async fn plan_addition(&self, account: &ImportedAccount) -> Result<ImportPlan, AdminError> {
         let address = account.address.clone();
+        mailrook_admin_api::new_address::check(&address).map_err(AdminError::Invalid)?;
         if !self.directory.has_domain(&address.domain).await? {
             return Err(AdminError::Refused(format!(
                 "there is no domain {0}; add it: mailrook domain add {0}",

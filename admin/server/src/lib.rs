@@ -52,6 +52,7 @@ mod recipient_checks;
 mod records;
 mod report_summary;
 mod reports;
+mod request_checks;
 mod request_handler;
 mod restore;
 mod restore_contacts;

@@ -6,7 +6,8 @@ use mailrook_types::{AccountId, Timestamp};
 
 use crate::{
     access::DomainScope,
-    request_handler::{AdminResult, RequestHandler},
+    request_checks::check_request,
+    request_handler::{AdminError, AdminResult, RequestHandler},
 };
 
 /// Start of the trace text of an administrator's action; the name follows.
@@ -53,6 +54,7 @@ impl RequestHandler {
     /// Handles a request that is already authorized. Requests that place or end holds, or that
     /// disable or enable accounts or create tokens, record the caller.
     pub(crate) async fn handle_by(&self, by: Operator<'_>, request: AdminRequest) -> AdminResult {
+        check_request(&request).map_err(AdminError::Invalid)?;
         match request {
             AdminRequest::QueueChange {
                 jobs,

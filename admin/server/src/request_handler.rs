@@ -264,6 +264,7 @@ pub(super) const DONE: AdminReply = AdminReply::Done { done: true };
 impl RequestHandler {
     /// Handles one request.
     pub async fn handle(&self, request: AdminRequest) -> AdminResult {
+        crate::request_checks::check_request(&request).map_err(AdminError::Invalid)?;
         Box::pin(self.check_not_synced(&request)).await?;
         Box::pin(self.keep_site_domain(&request)).await?;
         match request {

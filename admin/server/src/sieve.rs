@@ -52,7 +52,9 @@ impl RequestHandler {
             } => self.put_script(&owner, &name, &script).await,
             AdminRequest::SieveActivate { address, name } => self.activate(address, name).await,
             AdminRequest::SieveRemove { owner, name } => self.remove_script(&owner, &name).await,
-            AdminRequest::VacationSet { address, vacation } => {
+            AdminRequest::VacationSet {
+                address, vacation, ..
+            } => {
                 let account = self.known_account(&address).await?.id;
                 let vacation = parse_vacation(vacation)?;
                 let changed = self.sieve.set_vacation(account, vacation, None).await?;
@@ -67,10 +69,14 @@ impl RequestHandler {
                 address,
                 targets,
                 keep_copy,
+                suspend,
             } => {
                 let record = self.known_account(&address).await?;
                 self.check_may_forward(&record, &targets).await?;
                 let account = record.id;
+                if suspend && !record.enabled {
+                    Box::pin(self.suspend_forwarding(account, &targets)).await?;
+                }
                 let keep_copy = keep_copy && !targets.is_empty();
                 let was_off = self
                     .sieve
@@ -87,7 +93,7 @@ impl RequestHandler {
                     ..Forwarding::default()
                 };
                 let changed = self.sieve.set_forwarding(account, forwarding, None).await?;
-                let resumed = !is_off && self.resume_forwarding(account).await?;
+                let resumed = !is_off && !suspend && self.resume_forwarding(account).await?;
                 self.sieve_reply(account, resumed || (had_effect(changed) && !stays_off))
                     .await
             }

@@ -50,6 +50,7 @@ mod queue;
 mod quota;
 mod racing_writers;
 mod reply_schemas;
+mod request_checks;
 mod restore;
 mod rules;
 mod sending;

@@ -159,7 +159,8 @@ impl SieveTransfer<'_> {
         };
         if vacation != live.vacation && (vacation.enabled || self.is_new) {
             let state = if vacation.enabled { "on" } else { "off" };
-            let call = AdminRequest::vacation_set(address.clone(), vacation);
+            let call =
+                AdminRequest::vacation_set(address.clone(), vacation, past.vacation.is_enabled);
             self.change_setting(&format!("vacation reply ({state})"), || {
                 restore.server.send(call)
             })?;

@@ -132,6 +132,7 @@ impl Planner {
         description: String,
         request: &AdminRequest,
     ) -> Result<(), Refusal> {
+        crate::request_checks::check_request(request)?;
         self.steps
             .push(ApplyStep::new(self.current, description, request)?);
         Ok(())

@@ -18,6 +18,16 @@ pub enum NewAddressError {
 /// Parses an address, stripping the byte-order mark and white space that spreadsheets add.
 pub fn parse(text: &str) -> Result<Address, NewAddressError> {
     let text = text.trim_matches(|c: char| c == '\u{feff}' || c.is_whitespace());
+    require_visible(text)?;
+    Address::parse(text).map_err(NewAddressError::Syntax)
+}
+
+/// Checks a parsed address. The error names it.
+pub fn check(address: &Address) -> Result<(), String> {
+    require_visible(&address.to_string()).map_err(|why| format!("in {address}, {why}"))
+}
+
+fn require_visible(text: &str) -> Result<(), NewAddressError> {
     let mut previous = '@';
     for (index, c) in text.chars().enumerate() {
         // Persian and Indic scripts are spelt with joiners (RFC 5892 Appendix A.1 and A.2).
@@ -28,7 +38,7 @@ pub fn parse(text: &str) -> Result<Address, NewAddressError> {
         }
         previous = c;
     }
-    Address::parse(text).map_err(NewAddressError::Syntax)
+    Ok(())
 }
 
 /// True for non-ASCII spaces and for Unicode's Default_Ignorable_Code_Point characters.
