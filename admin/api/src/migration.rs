@@ -8,6 +8,10 @@ use crate::Secret;
 /// Maximum number of accounts in one migration request.
 pub const MIGRATION_BATCH_MAX: usize = 200;
 
+/// Maximum number of accounts in a cutover, which must name all that share folders. Their addresses
+/// fit into one request.
+pub const MIGRATION_CUTOVER_MAX: usize = 10_000;
+
 /// Maximum number of migrations in a page of `migration-list`.
 pub const MIGRATION_PAGE_MAX: u32 = 1_000;
 
@@ -41,7 +45,8 @@ pub struct MigrationExceptions {
     #[serde(default)]
     pub exclude: Vec<String>,
     /// Items that may fail, as `failures` names them, such as `UID 7 in "INBOX"`. `removal` lets the
-    /// next pass remove any number of messages.
+    /// next pass remove any number of messages. `sharing` lets the account be cut over apart from
+    /// those with which it shares folders.
     #[serde(default)]
     pub accept: Vec<String>,
     /// True to drop the earlier exceptions first.
@@ -67,7 +72,8 @@ pub enum MigrationAction {
     Cutover {
         /// Length of the rollback period.
         rollback_seconds: u64,
-        /// True to cut over even if some items could not be copied.
+        /// True to cut over even if some items could not be copied, or if that separates accounts
+        /// that share folders.
         #[serde(default)]
         force: bool,
     },

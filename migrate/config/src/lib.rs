@@ -9,6 +9,7 @@
 mod alias_commands;
 mod config_dir;
 mod dovecot;
+mod homes;
 mod plan;
 mod postfix;
 mod site;
@@ -18,6 +19,7 @@ mod translation;
 
 use std::path::Path;
 
+pub use homes::{HomeFiles, Homes};
 pub use site::{SendAs, Site};
 pub use translation::{Note, Translation};
 
@@ -43,6 +45,7 @@ pub fn translate(postfix: Option<&Path>, dovecot: Option<&Path>) -> Result<Trans
     }
     if let Some(dir) = &postfix {
         postfix::translate(dir, &mut plan)?;
+        plan.site.homes.add_system_users(dir);
         options.push(format!("--postfix={}", dir.path().display()));
         // Only the server knows which targets exist, and which aliases are accounts.
         let mut words = vec!["migrate", "aliases"];

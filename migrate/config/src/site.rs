@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mailrook_types::{Address, Domain, RecipientDelimiters};
 
-use crate::Note;
+use crate::{Homes, Note};
 
 /// Recipients and sender permissions of the old server. Only targets keep their case; all other
 /// addresses are in lowercase.
@@ -31,10 +31,12 @@ pub struct Site {
     pub restricts_senders: bool,
     /// Tables and entries that were not translated, or only in part. Their mail may bounce.
     pub left_out: Vec<Note>,
-    /// Entries that only concern the old machine, such as aliases for root's Unix mailbox.
+    /// Entries that have no effect or only concern the old machine, such as aliases for root.
     pub skipped: Vec<Note>,
     /// Text files that may differ from the tables that Postfix uses.
     pub suspect_tables: Vec<Note>,
+    /// Home directories of the users.
+    pub homes: Homes,
 }
 
 /// Permission to send from an address other than one's own.

@@ -64,7 +64,8 @@ impl MigrationService {
             Some(password) => Some(BackendSecret::new(password.reveal())),
             None => (self.table.get(account.id).await?).and_then(|record| record.password),
         };
-        let source = Source::find(&*self.directory, &home, &account.address, password).await?;
+        let mut source = Source::find(&*self.directory, &home, &account.address, password).await?;
+        source.exceptions = self.table.exceptions(account.id).await?;
         self.engine
             .survey_names(account.id, &source)
             .await

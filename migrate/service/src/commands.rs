@@ -1,12 +1,12 @@
 //! Admin commands. They only write requests into migration records, so any node can handle them.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use futures::{FutureExt, StreamExt, TryStreamExt, future::BoxFuture, stream};
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, MIGRATION_BATCH_MAX, MIGRATION_PAGE_MAX, MIGRATION_PREVIEW_MAX,
-    MigrationAccount, MigrationAction, MigrationExceptions, MigrationInfo, MigrationOutcome,
-    MigrationPreview,
+    AdminReply, AdminRequest, MIGRATION_BATCH_MAX, MIGRATION_CUTOVER_MAX, MIGRATION_PAGE_MAX,
+    MIGRATION_PREVIEW_MAX, MigrationAccount, MigrationAction, MigrationExceptions, MigrationInfo,
+    MigrationOutcome, MigrationPreview,
 };
 use mailrook_admin_server::{AdminError, MigrationHost};
 use mailrook_migrate_sync::{Exceptions, SyncError};
@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// Number of accounts that a command handles concurrently.
-const CONCURRENCY: usize = 32;
+pub(crate) const CONCURRENCY: usize = 32;
 
 /// Timeout for one account's dry run; shorter than that of an admin request.
 pub(crate) const PREVIEW_TIMEOUT: Duration = Duration::from_secs(50);
@@ -119,16 +119,7 @@ impl MigrationService {
                 users,
                 action,
                 dry_run,
-            } => {
-                check_batch(users.len(), MIGRATION_BATCH_MAX)?;
-                let is_batch = users.len() > 1;
-                let change = |user: Address| async move {
-                    let result = self.change(&user, action, dry_run, is_batch).await;
-                    outcome(user, result)
-                };
-                let outcomes = stream::iter(users).map(change).buffered(CONCURRENCY);
-                (outcomes.collect::<Vec<_>>().await, dry_run)
-            }
+            } => (self.change_all(users, action, dry_run).await?, dry_run),
             AdminRequest::MigrationList {
                 users,
                 after,
@@ -378,12 +369,39 @@ impl MigrationService {
         })
     }
 
+    async fn change_all(
+        &self,
+        users: Vec<Address>,
+        action: MigrationAction,
+        dry_run: bool,
+    ) -> Result<Vec<MigrationOutcome>, AdminError> {
+        let limit = match action {
+            MigrationAction::Cutover { .. } => MIGRATION_CUTOVER_MAX,
+            _ => MIGRATION_BATCH_MAX,
+        };
+        check_batch(users.len(), limit)?;
+        let held_back = match action {
+            MigrationAction::Cutover { force: false, .. } => self.held_back(&users).await?,
+            _ => BTreeMap::new(),
+        };
+        let (is_batch, held_back) = (users.len() > 1, &held_back);
+        let change = |user: Address| async move {
+            let result = self
+                .change(&user, action, dry_run, is_batch, held_back)
+                .await;
+            outcome(user, result)
+        };
+        let outcomes = stream::iter(users).map(change).buffered(CONCURRENCY);
+        Ok(outcomes.collect::<Vec<_>>().await)
+    }
+
     async fn change(
         &self,
         user: &Address,
         action: MigrationAction,
         dry_run: bool,
         is_batch: bool,
+        held_back: &BTreeMap<AccountId, String>,
     ) -> Result<Option<MigrationPreview>, Refusal> {
         let account = self.account(user).await?;
         let change = |record: Option<Migration>| {
@@ -423,6 +441,9 @@ impl MigrationService {
                 }
                 _ => self.request_for(&record, action)?,
             };
+            if let Some(why) = held_back.get(&account.id) {
+                return refused(why.as_str());
+            }
             record.submit(request);
             Ok(record)
         };

@@ -200,6 +200,7 @@ impl Engine for SyncEngine {
     ) -> BoxFuture<'a, Result<NameSurvey, SyncError>> {
         let options = SyncOptions {
             login: source.login.clone(),
+            exceptions: source.exceptions.clone(),
             ..SyncOptions::default()
         };
         async move {

@@ -25,6 +25,7 @@ use crate::{
     MigrationService,
     engine::{AccountEngine, Source, Step},
     record::{Counts, Findings, Migration, Phase, Request, not_copied},
+    sharing::Sharing,
 };
 
 /// Interval at which a running pass stores its progress.
@@ -214,6 +215,10 @@ impl Job {
         let (service, record) = (&self.service, &self.record);
         service.engine.forget(record.account).await?;
         service.table.clear_exceptions(record.account).await?;
+        service
+            .table
+            .put_sharing(record.account, Sharing::default())
+            .await?;
         if record.has_findings {
             let findings = service.table.findings(record).await?;
             service.table.put_findings(record, &findings).await?;
@@ -246,7 +251,12 @@ impl Job {
     /// Runs a step while the account is in service, and stores its progress and its result.
     pub async fn pass(&mut self, step: Step) -> Result<StepOutcome, JobError> {
         let outcome = self.run_step(step).await?;
-        // This precedes the change of phase, so that a crash cannot skip it.
+        // These precede the change of phase, so that a crash cannot skip them.
+        if step.is_mirroring()
+            && let Ok(report) = &outcome
+        {
+            self.service.record_sharing(self.account.id, report).await?;
+        }
         if self.record.phase == Phase::Copying
             && matches!(&outcome, Ok(report) if !report.exceptions.skips_training)
         {

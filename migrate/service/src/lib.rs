@@ -19,6 +19,7 @@ mod record;
 mod scheduler;
 mod service;
 mod sessions;
+mod sharing;
 mod switch;
 mod table;
 #[cfg(test)]

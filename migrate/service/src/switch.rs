@@ -42,7 +42,12 @@ pub(crate) const SEPARATED: &str =
 
 impl Job {
     pub async fn cut_over(&mut self, period: Duration, force: bool) -> Result<(), JobError> {
+        let account = self.account.id;
+        let checked = self.service.table.sharing(account).await?;
         if let Some(why) = self.prepare(Step::Verify, force).await? {
+            return self.abort("cutover", &why).await;
+        }
+        if !force && let Some(why) = self.service.new_separation(account, &checked).await? {
             return self.abort("cutover", &why).await;
         }
         let at = self.service.now();

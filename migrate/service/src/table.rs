@@ -5,11 +5,12 @@
 //! | `m` account | [`Migration`] |
 //! | `f` account | [`Findings`] |
 //! | `e` account | [`Exceptions`], unless there are none |
+//! | `s` account | [`Sharing`], unless the account shares nothing |
 //! | `l` | the lease of the node that runs the migrations |
 //!
 //! Each value is a version byte, then postcard.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use mailrook_migrate_sync::Exceptions;
 use mailrook_store_api::{
@@ -19,7 +20,10 @@ use mailrook_store_api::{
 };
 use mailrook_types::{AccountId, Timestamp};
 
-use crate::record::{Findings, Migration};
+use crate::{
+    record::{Findings, Migration},
+    sharing::Sharing,
+};
 
 /// Time for which an ended migration is still listed.
 const ENDED_RETENTION: Duration = Duration::from_secs(30 * 86_400);
@@ -27,10 +31,12 @@ const ENDED_RETENTION: Duration = Duration::from_secs(30 * 86_400);
 const RECORD: u8 = b'm';
 const FINDINGS: u8 = b'f';
 const EXCEPTIONS: u8 = b'e';
+const SHARING: u8 = b's';
 
 pub(crate) const RECORD_ROWS: Table<Migration> = Table::new(MIGRATIONS, Codec::VERSIONED);
 pub(crate) const FINDINGS_ROWS: Table<Findings> = Table::new(MIGRATIONS, Codec::VERSIONED);
 pub(crate) const EXCEPTIONS_ROWS: Table<Exceptions> = Table::new(MIGRATIONS, Codec::VERSIONED);
+pub(crate) const SHARING_ROWS: Table<Sharing> = Table::new(MIGRATIONS, Codec::VERSIONED);
 
 /// The table of migrations.
 pub(crate) struct MigrationTable(pub Arc<dyn SharedTables>);
@@ -129,9 +135,43 @@ impl MigrationTable {
             .await
     }
 
-    /// Deletes the exceptions and the findings, then the record.
+    pub async fn all_exceptions(&self) -> Result<BTreeMap<AccountId, Exceptions>, StoreError> {
+        let scan = EXCEPTIONS_ROWS
+            .scan(&*self.0, &[EXCEPTIONS], u32::MAX)
+            .await?;
+        Ok(by_account(scan))
+    }
+
+    pub async fn all_sharing(&self) -> Result<BTreeMap<AccountId, Sharing>, StoreError> {
+        let scan = SHARING_ROWS.scan(&*self.0, &[SHARING], u32::MAX).await?;
+        Ok(by_account(scan))
+    }
+
+    pub async fn sharing(&self, account: AccountId) -> Result<Sharing, StoreError> {
+        let key = key(SHARING, account);
+        Ok(SHARING_ROWS.get(&*self.0, &key).await?.unwrap_or_default())
+    }
+
+    /// Stores an account's sharing, if it has changed.
+    pub async fn put_sharing(
+        &self,
+        account: AccountId,
+        sharing: Sharing,
+    ) -> Result<(), StoreError> {
+        let key = key(SHARING, account);
+        if self.sharing(account).await? == sharing {
+            Ok(())
+        } else if sharing == Sharing::default() {
+            SHARING_ROWS.delete(&key).apply(&*self.0).await
+        } else {
+            SHARING_ROWS.put(&key, &sharing, None).apply(&*self.0).await
+        }
+    }
+
+    /// Deletes all rows of an account, the record last.
     pub async fn remove(&self, account: AccountId) -> Result<(), StoreError> {
         self.clear_exceptions(account).await?;
+        self.put_sharing(account, Sharing::default()).await?;
         let findings = FINDINGS_ROWS.delete(&key(FINDINGS, account));
         findings.apply(&*self.0).await?;
         let record = RECORD_ROWS.delete(&key(RECORD, account));
@@ -144,6 +184,12 @@ fn readable(scan: Scan<Migration>) -> Vec<Migration> {
         tracing::error!(?key, %error, "cannot read a migration");
     }
     scan.rows.into_iter().map(|(_, record)| record).collect()
+}
+
+fn by_account<T>(scan: Scan<T>) -> BTreeMap<AccountId, T> {
+    let entry =
+        |(key, row): (Vec<u8>, T)| Some((AccountId(u64::from_be_bytes(*key.last_chunk()?)), row));
+    scan.rows.into_iter().filter_map(entry).collect()
 }
 
 fn key(kind: u8, account: AccountId) -> Vec<u8> {

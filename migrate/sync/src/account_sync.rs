@@ -9,13 +9,14 @@ use mailrook_store_api::{AccountDirectory, Mailstore, SharedTables, namespaces::
 use mailrook_types::AccountId;
 
 use crate::{
-    Exceptions, OldServer, ProgressHandle, Survey, SyncError, SyncReport,
+    Exceptions, OldServer, ProgressHandle, Survey, SyncError, SyncItem, SyncReport,
     mirror::Depth,
     mirror_folder::GmailIndex,
     name_survey::{NameSurvey, survey_names},
     names::LocalUser,
     pass::{Claim, Pass, Purpose},
     providers::MailSearch,
+    quota,
     remote::Remote,
     survey::survey,
 };
@@ -100,13 +101,23 @@ impl AccountSync {
     /// exist.
     pub async fn survey(&mut self) -> Result<Survey, SyncError> {
         self.worker.read_local_user().await?;
-        survey(&mut self.worker.remote).await
+        let mut found = survey(&mut self.worker.remote).await?;
+        let limit = quota::read_limit(&self.worker.stores, self.worker.account).await?;
+        if let Some(problem) = limit.and_then(|limit| quota::problem(limit, &found)) {
+            found.report.fail(SyncItem::Quota, problem);
+        }
+        Ok(found)
     }
 
     /// Lists what would change in the user's folder names, rights and filing. Writes nothing.
     pub async fn survey_names(&mut self) -> Result<NameSurvey, SyncError> {
         self.worker.read_local_user().await?;
-        survey_names(&mut self.worker.remote, &self.worker.stores).await
+        survey_names(
+            &mut self.worker.remote,
+            &self.worker.stores,
+            self.worker.account,
+        )
+        .await
     }
 
     /// Makes the local account a mirror of the old one, including ACLs, scripts and UIDLs. A later

@@ -170,9 +170,7 @@ impl Pass<'_> {
             if let Grantee::User(guest) = &entry.grantee {
                 self.report.colleagues.insert(guest.clone());
             } else {
-                let reason = "folders are shared with `anyone`; after the cutover, users who remain \
-                              at the back end see stale copies";
-                self.report.note(SyncItem::FolderList, reason);
+                self.report.shares_with_anyone = true;
             }
         }
     }

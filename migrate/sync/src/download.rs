@@ -13,19 +13,12 @@ use tokio::{sync::mpsc, time::Instant};
 
 use crate::{
     error::Fault,
+    placeholders::is_placeholder,
     remote::{Attempts, Remote, imap},
 };
 
 /// Age at which a batch is passed on even if it is not full, so that a slow copy makes progress.
 const BATCH_AGE_MAX: Duration = Duration::from_secs(2);
-
-/// Courier's substitute for a message whose file it cannot open. The FETCH still succeeds.
-const COURIER_PLACEHOLDER: &[u8] = b"From: System Administrator <root@localhost>\r\n\
-    Subject: message unavailable\r\n\r\n\
-    This message is no longer available on the server.\r\n";
-
-/// Start of the subject of Exchange's substitute for an item that it cannot convert to MIME.
-const EXCHANGE_PLACEHOLDER: &[u8] = b"Subject: Retrieval using the IMAP4 protocol failed";
 
 /// Downloaded messages, each with a body, and failures with their reasons.
 #[derive(Default)]
@@ -175,15 +168,4 @@ impl Download<'_> {
         }
         (self.bytes, self.started) = (0, Instant::now());
     }
-}
-
-/// True for a notice that the server sends in place of a message. Delivered mail has a `Received`
-/// field, so no sender can block a migration with such a subject.
-pub(crate) fn is_placeholder(message: &[u8]) -> bool {
-    let has_field = |start: &[u8]| {
-        let lines = message.split(|byte| *byte == b'\n');
-        let mut header = lines.take_while(|line| !matches!(line, [] | [b'\r']));
-        header.any(|line| line.starts_with(start))
-    };
-    message == COURIER_PLACEHOLDER || has_field(EXCHANGE_PLACEHOLDER) && !has_field(b"Received:")
 }

@@ -12,6 +12,9 @@ const BYTES_MAX: usize = 64 << 10;
 /// Prefix of the accepted item that holds a number of lost messages.
 const LOSS: &str = "loss of ";
 
+/// Accepted item that detaches an account from those with which it shares folders.
+const SHARING: &str = "sharing";
+
 /// Exceptions for one account. Callers may persist them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exceptions {
@@ -41,7 +44,7 @@ impl Exceptions {
         Ok(())
     }
 
-    /// Accepts `removal`, or the failure of an item that is spelled as in a report. Its quotation
+    /// Accepts `removal`, `sharing`, or the failure of an item that is spelled as in a report. Its quotation
     /// marks are optional.
     ///
     /// # Errors
@@ -59,9 +62,10 @@ impl Exceptions {
             "subscriptions",
             "POP3 UIDLs",
         ];
-        if !starts.iter().any(|start| item.starts_with(start)) {
+        let is_word = ["quota", SHARING].contains(&item);
+        if !is_word && !starts.iter().any(|start| item.starts_with(start)) {
             return Err(format!(
-                "cannot accept {item:?}; expected \"removal\", or an item that `mailrook migrate \
+                "cannot accept {item:?}; expected \"removal\", \"sharing\", or an item that `mailrook migrate \
                  status` lists as not copied, such as 'UID 7 in \"INBOX\"'"
             ));
         }
@@ -75,6 +79,11 @@ impl Exceptions {
         self.accepts_removal = false;
         self.accepted.retain(|item| !item.starts_with(LOSS));
         self.accepted.insert(format!("{LOSS}{lost}"));
+    }
+
+    /// True if the account may be cut over apart from those with which it shares folders.
+    pub fn accepts_separation(&self) -> bool {
+        self.accepted.contains(SHARING)
     }
 
     pub(crate) fn accepted_loss(&self) -> u64 {

@@ -67,7 +67,11 @@ impl Pass<'_> {
             }
         }
         self.mirror_settings(&plan).await?;
-        self.list_colleagues(&plan);
+        if self.report.shares_with_anyone {
+            let reason = "folders are shared with `anyone`; after the cutover, users who remain at \
+                          the back end see stale copies";
+            self.report.note(SyncItem::FolderList, reason);
+        }
         let linked: HashSet<_> = self
             .checkpoint
             .links
@@ -87,6 +91,8 @@ impl Pass<'_> {
         let result = self.mirror_subscriptions(plan).await;
         self.settle(SyncItem::Subscriptions, result)?;
         self.mirror_acls().await?;
+        self.list_colleagues(plan);
+        self.check_quota().await?;
         let result = self.mirror_scripts(plan).await;
         self.settle(SyncItem::Sieve, result)?;
         let result = self.mirror_uidls().await;

@@ -4,14 +4,16 @@ use mailrook_sieve::{CompileOptions, compile};
 use mailrook_store_api::{
     guest_access::parse_shared_name, namespaces::NamespaceLayout, shard::MailboxRef,
 };
-use mailrook_types::{Address, MailboxName, SpecialUse};
+use mailrook_types::{AccountId, Address, MailboxName, SpecialUse};
 
 use crate::{
     Finding, SyncError, SyncItem, SyncReport, SyncStores,
     acl::acl_differences,
     plan::{Plan, folder_item, readable},
+    quota::survey_quota,
     remote::{Remote, imap},
     script_references::check_script,
+    uidls::survey_uidls,
 };
 
 /// Result of [`AccountSync::survey_names`](crate::AccountSync::survey_names).
@@ -30,6 +32,7 @@ pub struct NameSurvey {
 pub(crate) async fn survey_names(
     remote: &mut Remote,
     stores: &SyncStores,
+    account: AccountId,
 ) -> Result<NameSurvey, SyncError> {
     let plan = Plan::read(remote, &mut SyncReport::default()).await?;
     let (mut survey, mut report) = (NameSurvey::default(), SyncReport::default());
@@ -78,7 +81,15 @@ pub(crate) async fn survey_names(
     }
     survey.colleagues.sort();
     survey.colleagues.dedup();
-    survey.findings = report.notes;
+    // These block the cutover, so they have a report that other notes cannot fill.
+    let mut obstacles = SyncReport::with_exceptions(&remote.exceptions);
+    if let Some(problem) = survey_uidls(remote).await {
+        obstacles.fail(SyncItem::Uidls, problem);
+    }
+    if let Some(problem) = survey_quota(remote, stores, account).await? {
+        obstacles.fail(SyncItem::Quota, problem);
+    }
+    survey.findings = [report.notes, obstacles.failures].concat();
     Ok(survey)
 }
 
@@ -160,7 +171,7 @@ async fn survey_shared(
     let mut foreign: Vec<_> = plan
         .skipped
         .iter()
-        .filter(|it| !plan.is_personal(it))
+        .filter(|it| !plan.is_personal(it) && !naming.is_public_root(it))
         .collect();
     foreign.sort();
     for source in foreign {

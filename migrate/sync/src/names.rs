@@ -67,9 +67,22 @@ impl Naming {
         self.own_public_prefix().is_some()
     }
 
+    /// True for the root of the public folders that an account owns here.
+    pub fn is_public_root(&self, source: &[u8]) -> bool {
+        let old = self.old.as_ref();
+        let root = old.and_then(|old| old.public_prefix()?.strip_suffix(old.layout.separator));
+        source != b"INBOX" && root.is_some_and(|root| encoded(root) == source)
+    }
+
     /// Returns the local levels of a public folder that is copied with this account.
     pub fn public_folder(&self, source: &[u8]) -> Option<ForeignFolder> {
         let (old, prefix) = (self.old.as_ref()?, self.own_public_prefix()?);
+        if self.is_public_root(source) {
+            return Some(ForeignFolder {
+                levels: vec![PUBLIC_FOLDERS.as_bytes().to_vec()],
+                special_use: None,
+            });
+        }
         if source == b"INBOX" || old.prefix_of(&readable(source))? != prefix {
             return None;
         }

@@ -12,6 +12,7 @@ use mailrook_types::{MailboxName, SpecialUse};
 
 use crate::{
     Exceptions, SyncError, SyncItem, SyncReport,
+    error::Fault,
     exceptions::is_within,
     names::Naming,
     providers::{check_gmail_settings, folders_without_mail},
@@ -74,6 +75,7 @@ impl Plan {
         note_unknown_exclusions(&remote.exceptions, &entries, report);
         entries.retain(ListEntry::is_selectable);
         entries.dedup_by(|a, b| a.name == b.name);
+        plan.skip_empty_public_root(remote, &mut entries).await?;
         entries.retain(|entry| {
             let Some(reason) = plan.reason_to_skip(entry, &remote.exceptions) else {
                 return true;
@@ -154,7 +156,12 @@ impl Plan {
                 .max()
         };
         let foreign = longest(&self.namespaces.other_users).max(longest(&self.namespaces.shared));
-        name == b"INBOX" || longest(&self.namespaces.personal) >= foreign
+        // Dovecot lists the root as a folder if it is a Maildir itself.
+        let is_root = self.namespaces.shared.iter().any(|namespace| {
+            let rest = namespace.prefix.strip_prefix(name);
+            matches!(rest, Some([last]) if Some(*last) == namespace.delimiter)
+        });
+        name == b"INBOX" || (!is_root && longest(&self.namespaces.personal) >= foreign)
     }
 
     /// Maps a name that is not among the listed folders to a local name.
@@ -214,6 +221,35 @@ impl Plan {
 
     fn delimiter(&self) -> Option<u8> {
         self.namespaces.personal.first()?.delimiter
+    }
+
+    /// Skips the root of the public folders unless it shows mail, so that their owner needs no rights
+    /// to it.
+    async fn skip_empty_public_root(
+        &mut self,
+        remote: &mut Remote,
+        entries: &mut Vec<ListEntry>,
+    ) -> Result<(), SyncError> {
+        let root = entries
+            .iter()
+            .position(|it| self.naming.is_public_root(&it.name));
+        let Some(at) = root else {
+            return Ok(());
+        };
+        if remote.mail_search.copied.contains(&entries[at].name) {
+            return Ok(());
+        }
+        let shows_nothing = match remote.status(&entries[at].name).await {
+            Ok(status) => status.messages == Some(0),
+            Err(Fault::Remote(ClientError::Refused { code, .. })) => {
+                matches!(code.as_deref(), None | Some("NOPERM" | "NONEXISTENT"))
+            }
+            Err(fault) => fault.into_reason().map(|_| false)?,
+        };
+        if shows_nothing {
+            self.skipped.insert(entries.remove(at).name);
+        }
+        Ok(())
     }
 
     fn is_all_mail(&self, entry: &ListEntry) -> bool {

@@ -6,9 +6,9 @@ use mailrook_imap_client::{FetchItems, ListEntry};
 
 use crate::{
     SyncError, SyncItem, SyncReport,
-    download::is_placeholder,
     error::Fault,
     exceptions::is_within,
+    placeholders::is_placeholder,
     plan::{Plan, folder_item, readable},
     remote::{Access, Remote, imap},
     uid_ranges::{below, span, take_first},

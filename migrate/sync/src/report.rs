@@ -44,8 +44,10 @@ pub struct SyncReport {
     pub accepted: Vec<SyncItem>,
     /// Exceptions that apply to the operation.
     pub exceptions: Exceptions,
-    /// Accounts that share folders with this one, in either direction. Only the final delta lists them.
+    /// Accounts that share folders with this one, in either direction. Only mirroring lists them.
     pub colleagues: BTreeSet<Address>,
+    /// True if a folder is shared with `anyone`.
+    pub shares_with_anyone: bool,
 }
 
 impl SyncReport {
@@ -159,6 +161,8 @@ pub enum SyncItem {
     Script(String),
     /// The POP3 UIDLs.
     Uidls,
+    /// The room for new mail.
+    Quota,
 }
 
 impl fmt::Display for SyncItem {
@@ -172,6 +176,7 @@ impl fmt::Display for SyncItem {
             SyncItem::Sieve => f.write_str("Sieve scripts"),
             SyncItem::Script(name) => write!(f, "Sieve script {name:?}"),
             SyncItem::Uidls => f.write_str("POP3 UIDLs"),
+            SyncItem::Quota => f.write_str("quota"),
         }
     }
 }

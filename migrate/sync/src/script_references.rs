@@ -34,10 +34,14 @@ pub(crate) async fn check_script(
         } else if !plan.is_personal(&source) && plan.naming.shared_name(&asked).is_none() {
             "is shared or public, and is not copied; see `mailrook namespace set --public`"
         } else if asked.contains("${") {
-            if folders.rewrite(&source).is_none() {
+            if folders.rewrite(&source).is_some() {
+                "is renamed, but the values of its variables are not"
+            } else if may_compute_another_folder(plan, &folders, &asked) {
+                "is computed, so it cannot be resolved, and may name another folder here; check the \
+                 values of its variables, and see `mailrook namespace set`"
+            } else {
                 continue;
             }
-            "is renamed, but the values of its variables are not"
         } else if let Some((owner, _)) = parse_shared_name(target.as_str()) {
             let record = stores.directory.account_by_address(&owner).await?;
             let is_known = record.is_some();
@@ -80,4 +84,16 @@ pub(crate) async fn check_script(
         }
     }
     Ok(owners)
+}
+
+/// True if a value of the variables in `name` could select another folder than on the old server.
+fn may_compute_another_folder(plan: &Plan, folders: &ScriptFolders<'_>, name: &str) -> bool {
+    // A name with two levels shows both the prefix and the separator.
+    let sample = plan.naming.old.as_ref().map(|old| old.to_client("a/b"));
+    let mut listed = plan.naming.listed.iter();
+    // Here, a prefix that comes from a variable never selects a shared folder.
+    let may_be_shared = name.starts_with("${") && listed.any(|it| !plan.is_personal(it.as_bytes()));
+    may_be_shared
+        || !plan.renamed.is_empty()
+        || sample.is_some_and(|sample| folders.rewrite(sample.as_bytes()).is_some())
 }

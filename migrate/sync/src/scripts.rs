@@ -26,7 +26,7 @@ pub(crate) const NO_MANAGESIEVE: &str = "not copied: the back end has no ManageS
 pub(crate) struct RemoteScripts {
     /// Texts by name, or the reason why one cannot be read.
     pub texts: BTreeMap<String, Result<Vec<u8>, String>>,
-    active: Option<String>,
+    pub active: Option<String>,
 }
 
 /// Resolver for the folder names in the old server's scripts.

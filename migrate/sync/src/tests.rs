@@ -4,6 +4,7 @@ mod bad_input;
 mod dovecot_manual;
 mod exceptions;
 mod interruptions;
+mod obstacles;
 mod providers;
 mod relay;
 mod removal;

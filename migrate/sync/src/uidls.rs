@@ -9,7 +9,7 @@ use mailrook_imap_client::{ClientError, Pop3Client, Pop3Message};
 use mailrook_migrate_mailbox::{Folder, StoredUidl, Uidl};
 use mailrook_types::{Uid, UidSet, UidValidity};
 
-use crate::{SyncItem, error::Fault, pass::Pass};
+use crate::{SyncItem, error::Fault, pass::Pass, remote::Remote};
 
 /// Batch size for requesting headers and for storing UIDLs.
 const BATCH: usize = 1_000;
@@ -46,11 +46,8 @@ impl Pass<'_> {
                 );
                 return Ok(());
             }
-            // The IMAP login has succeeded, so this user has no POP3 access.
             Err(error @ ClientError::LoginRefused(_)) => {
-                self.report
-                    .note(SyncItem::Uidls, format!("not copied: {error}"));
-                return Ok(());
+                return Err(Fault::Item(login_problem(&error)));
             }
             Err(error) => return Err(Fault::Remote(error)),
         };
@@ -183,6 +180,24 @@ impl Pass<'_> {
         }
         Ok(found)
     }
+}
+
+/// Tries the POP3 login, and describes its failure.
+pub(crate) async fn survey_uidls(remote: &mut Remote) -> Option<String> {
+    match remote.pop3().await {
+        Ok(client) => {
+            client?.quit().await;
+            None
+        }
+        Err(error) => Some(login_problem(&error)),
+    }
+}
+
+fn login_problem(error: &ClientError) -> String {
+    format!(
+        "without them, POP3 clients download all mail again; repair the POP3 login, or run `mailrook \
+         migrate start ADDRESS --accept 'POP3 UIDLs'`: {error}"
+    )
 }
 
 /// Returns the UID in a UIDL of Dovecot, of Cyrus, or of Mailrook. The UIDVALIDITY in it proves

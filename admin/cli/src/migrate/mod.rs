@@ -60,7 +60,8 @@ pub enum Command {
         /// fetched
         #[arg(long, value_parser = TimeSpan::parse, value_name = "TIME", default_value = "7d")]
         rollback_period: TimeSpan,
-        /// Cut over even if some items could not be copied; `migrate start --accept` allows single items
+        /// Cut over even if some items could not be copied, or shared folders are interrupted;
+        /// `migrate start --accept` allows single items
         #[arg(long)]
         force: bool,
     },

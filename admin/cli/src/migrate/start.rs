@@ -30,8 +30,8 @@ pub struct Arguments {
     /// Skip this folder and its subfolders, named as at the back end; repeatable
     #[arg(long, value_name = "FOLDER")]
     exclude: Vec<String>,
-    /// Accept the failure of an item that `migrate status` names, or "removal" for a pass that stopped
-    /// because much mail is gone; repeatable
+    /// Accept the failure of an item that `migrate status` names, "removal" for a pass that stopped
+    /// because much mail is gone, or "sharing" for a cutover that interrupts shared folders; repeatable
     #[arg(long, value_name = "ITEM")]
     accept: Vec<String>,
     /// Drop the earlier --exclude and --accept options
@@ -92,7 +92,7 @@ pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<(), CliErr
         .map_err(|error| CliError::Refused(format!("cannot read the password: {error}")))?;
     let dry_run = arguments.dry_run;
     let report = context.ask_all(|client| async move {
-        let mut accounts = selection.accounts(&client).await?;
+        let mut accounts = selection.accounts(&client, context.output).await?;
         if let (true, [only]) = (is_single, &mut accounts[..]) {
             (only.login, only.password) = (arguments.login.clone(), password);
         }

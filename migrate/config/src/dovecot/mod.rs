@@ -142,6 +142,7 @@ fn key(setting: &Setting) -> &str {
 
 pub(crate) fn translate(dir: &ConfigDir, plan: &mut Plan) -> Result<(), String> {
     let mut settings = Settings(parser::read(dir, plan)?);
+    plan.site.homes.add_dovecot(dir, &settings.0);
     if let Some(version) = settings.take("dovecot_config_version")
         && !version.value.starts_with("2.4")
     {

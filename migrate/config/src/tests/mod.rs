@@ -6,6 +6,7 @@ use super::*;
 
 mod addresses;
 mod dovecot_versions;
+mod homes;
 mod neighbours;
 
 const CERTIFICATE: &str = "smtpd_tls_cert_file = /c.pem\nsmtpd_tls_key_file = /k.pem\n";

@@ -12,7 +12,7 @@ use super::{
 use crate::{engine::Step, table::EXCEPTIONS_ROWS};
 
 /// Runs `start --accept`, and returns its refusal.
-async fn accept(world: &World, item: &str, clear: bool) -> Option<String> {
+pub(super) async fn accept(world: &World, item: &str, clear: bool) -> Option<String> {
     let account = MigrationAccount {
         user: world.user.clone(),
         login: None,

@@ -2,6 +2,7 @@
 
 mod crashes;
 mod exceptions;
+mod sharing;
 mod world;
 
 use std::time::Duration;
@@ -465,6 +466,7 @@ async fn cutover_names_the_colleagues_who_stay_at_the_back_end() {
         add_account(&world.cluster, &user, home).await;
         world.mail.lock().colleagues.insert(user);
     }
+    assert_eq!(exceptions::accept(&world, "sharing", false).await, None);
     let notes = world.change(CUTOVER).await.notes.concat();
     assert!(notes.ends_with("cut over too: bob@example.org"), "{notes}");
     assert!(world.change(ROLLBACK).await.notes.is_empty());

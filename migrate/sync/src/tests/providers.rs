@@ -275,12 +275,26 @@ impl OldServer for Pop3Refuser {
 }
 
 #[tokio::test]
+async fn refused_pop3_login_is_a_failure() {
+    let server = MockServer::microsoft365().await;
+    add(&server, &["INBOX"], 1);
+    let rig = rig(&server).await;
+    let old = Arc::new(Pop3Refuser(rig.direct.clone(), AtomicU32::new(0)));
+    let mut worker = AccountSync::new(rig.stores.clone(), rig.account, old, rig.options.clone());
+    let findings = worker.survey_names().await.unwrap().findings;
+    assert!(findings.iter().any(|it| it.item == SyncItem::Uidls));
+    let failures = worker.final_delta().await.unwrap().failures;
+    assert_eq!(failures[0].item, SyncItem::Uidls);
+}
+
+#[tokio::test]
 async fn last_delta_does_not_repeat_a_refused_pop3_login() {
     let server = MockServer::microsoft365().await;
     add(&server, &["INBOX"], 1);
     let rig = rig(&server).await;
     let old = Arc::new(Pop3Refuser(rig.direct.clone(), AtomicU32::new(0)));
-    let (stores, options) = (rig.stores.clone(), rig.options.clone());
+    let (stores, mut options) = (rig.stores.clone(), rig.options.clone());
+    options.exceptions.accept("POP3 UIDLs").unwrap();
     let mut worker = AccountSync::new(stores, rig.account, old.clone(), options);
     complete(worker.verify().await);
     let notes = complete(worker.final_delta().await).notes;

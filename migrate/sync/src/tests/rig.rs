@@ -52,7 +52,7 @@ pub struct Rig {
     pub control: Arc<Control>,
     /// The old server as its user reaches it.
     pub direct: OldServerEndpoints,
-    relayed: Arc<OldServerEndpoints>,
+    pub relayed: Arc<OldServerEndpoints>,
     _tasks: JoinSet<()>,
 }
 

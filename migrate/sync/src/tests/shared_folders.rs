@@ -30,7 +30,7 @@ async fn local_script(rig: &Rig) -> String {
 }
 
 /// Configures Dovecot's namespaces, with this owner of the public folders.
-async fn keep_names(rig: &Rig, owner: AccountId) {
+pub(super) async fn keep_names(rig: &Rig, owner: AccountId) {
     let layout = NamespacePolicy::Layout(NamespaceLayout {
         separator: '/',
         personal: String::new(),

@@ -41,6 +41,15 @@ test("a retry keeps the credentials unless a password is entered, which the comm
   assert.equal(commandLine(plan.command), `mailrook migrate start ${USER} --password-stdin`);
 });
 
+test("a refused cutover can be settled by naming more accounts, or by an exception", async (t) => {
+  const [cutover] = STEPS;
+  assert.ok(cutover);
+  const together = await requestOf(t, fill(changeMigrations(cutover, [USER]), { others: `bob@example.org, ${USER}` }));
+  assert.deepEqual(together.users, [USER, "bob@example.org"]);
+  const retry = await requestOf(t, fill(retryMigration(USER), { accept: "POP3 UIDLs" }));
+  assert.deepEqual(retry.accounts[0].exceptions, { accept: ["POP3 UIDLs"] });
+});
+
 test("only a forced migration step announces that mail is left behind", () => {
   for (const step of STEPS) {
     const warns = (force: string) => fill(changeMigrations(step, [USER]), { force }).effect.includes("left behind");

@@ -7,14 +7,14 @@ mod findings;
 #[cfg(test)]
 mod tests;
 
-use std::path::PathBuf;
+use std::{collections::BTreeSet, path::PathBuf};
 
 use clap::Args;
 use mailrook_admin_api::{
     AdminClient, AdminRequest, MIGRATION_PREVIEW_MAX, MigrationAccount, MigrationExceptions,
     ScriptOwner,
 };
-use mailrook_migrate_config::{Translation, translate};
+use mailrook_migrate_config::{HomeFiles, Translation, translate};
 
 use self::{
     directory::Directory,
@@ -40,7 +40,8 @@ pub struct Arguments {
 pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<(), CliError> {
     let (postfix, dovecot) = (arguments.postfix.as_deref(), arguments.dovecot.as_deref());
     let old = translate(postfix, dovecot).map_err(CliError::Refused)?;
-    let mut findings = context.ask_all(|client| check(&old, &arguments.selection, client))?;
+    let mut findings =
+        context.ask_all(|client| check(&old, &arguments.selection, client, context))?;
     if postfix.is_none() {
         let text = "pass --postfix, or compare `mailrook alias list` with the old server";
         findings.add(
@@ -59,6 +60,7 @@ async fn check(
     old: &Translation,
     selection: &Selection,
     client: AdminClient,
+    context: &Context,
 ) -> Result<Findings, CliError> {
     let mut findings = Findings::default();
     let here = Directory::fetch(&client, &old.site).await?;
@@ -73,8 +75,13 @@ async fn check(
     };
     let selected = match selection.is_empty() {
         true => Vec::from_iter(here.at_backends.iter().cloned().map(account)),
-        false => selection.accounts(&client).await?,
+        false => selection.accounts(&client, context.output).await?,
     };
+    let mut users = BTreeSet::from_iter(selected.iter().map(|it| it.user.to_lowercase()));
+    if selection.is_empty() {
+        users.extend(old.site.mailboxes.iter().cloned());
+    }
+    report_homes(old.site.homes.search(&users), &mut findings);
     let mut checks = Vec::new();
     for batch in selected.chunks(MIGRATION_PREVIEW_MAX) {
         let call = AdminRequest::migration_check(batch.to_vec());
@@ -82,6 +89,23 @@ async fn check(
     }
     accounts::summarize(&checks, &mut findings);
     Ok(findings)
+}
+
+fn report_homes(found: HomeFiles, findings: &mut Findings) {
+    for path in found.forwards {
+        let text = "is not copied; replace it with `mailrook account forward set`";
+        findings.add(Topic::Recipients, path.display(), text);
+    }
+    for path in found.scripts {
+        let text = "is not copied, because it is a regular file; store it on the old server with \
+                    `doveadm sieve put -u USER -a migrated < FILE`";
+        findings.add(Topic::Folders, path.display(), text);
+    }
+    for user in found.unsearched {
+        let text = "could not search the home directory for .forward and a regular .dovecot.sieve; \
+                    pass --postfix and --dovecot where the homes are readable, or search them with find";
+        findings.add(Topic::NotChecked, user, text);
+    }
 }
 
 /// Reports Dovecot's site scripts that have no counterpart here, and the other untranslated settings.

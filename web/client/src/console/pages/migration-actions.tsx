@@ -14,8 +14,9 @@ import {
   Table,
 } from "../kit/index.ts";
 
-/** Limits of one request: `MIGRATION_BATCH_MAX` and `MIGRATION_PREVIEW_MAX` in admin/api. */
+/** Limits of one request: `MIGRATION_BATCH_MAX`, `MIGRATION_CUTOVER_MAX` and `MIGRATION_PREVIEW_MAX` in admin/api. */
 export const BATCH_MAX = 200;
+const CUTOVER_MAX = 10_000;
 const PREVIEW_MAX = 4;
 
 interface Step {
@@ -23,6 +24,8 @@ interface Step {
   command: string;
   /** States in which the step is offered. */
   from: MigrationState[];
+  /** Most accounts in one request, if not `BATCH_MAX`. */
+  accountsMax?: number;
   effect: string;
   fields: Field[];
   request: (form: Form) => MigrationAction;
@@ -37,7 +40,18 @@ export const STEPS: Step[] = [
     command: "cutover",
     from: ["following"],
     effect: "will be served by this cluster. Sessions end, and logins wait while the last changes are copied.",
-    fields: [{ name: "period", label: "Rollback period", initial: "7d" }, FORCE],
+    accountsMax: CUTOVER_MAX,
+    fields: [
+      { name: "period", label: "Rollback period", initial: "7d" },
+      {
+        name: "others",
+        label: "Together with",
+        type: "textarea",
+        optional: true,
+        hint: "Accounts that share folders must be cut over together.",
+      },
+      { ...FORCE, label: `${FORCE.label}, or shared folders are interrupted` },
+    ],
     request: (form) => ({ cutover: { rollback_seconds: form.duration("period") ?? 0, force: form.flag("force") } }),
   },
   {
@@ -121,20 +135,32 @@ export const startMigration = (): Action => ({
 
 export const retryMigration = (user: string): Action => ({
   title: "Retry",
-  fields: [{ ...PASSWORD, hint: "Leave it empty to keep the current credentials." }],
-  plan: (form) =>
-    plan({
+  fields: [
+    { ...PASSWORD, hint: "Leave it empty to keep the current credentials." },
+    {
+      name: "accept",
+      label: "Accept",
+      optional: true,
+      hint: 'An item that may fail, such as "quota" or "POP3 UIDLs". "sharing" allows a cutover of this account alone.',
+    },
+  ],
+  plan(form) {
+    const item = form.text("accept");
+    const account = { user, password: form.optional("password"), exceptions: item ? { accept: [item] } : undefined };
+    return plan({
       effect: `Mail of ${user} that is still missing here will be copied now. This does not repeat an aborted cutover or rollback.`,
-      command: ["migrate", "start", user, option("--password-stdin", form.flag("password"))],
-      run: () => call("migration-start", { accounts: [{ user, password: form.optional("password") }] }),
+      command: ["migrate", "start", user, option("--password-stdin", form.flag("password")), option("--accept", item)],
+      run: () => call("migration-start", { accounts: [account] }),
       result: outcomeTable,
-    }),
+    });
+  },
 });
 
-export const changeMigrations = (step: Step, users: string[]): Action => ({
+export const changeMigrations = (step: Step, chosen: string[]): Action => ({
   title: step.label,
   fields: step.fields,
   plan(form) {
+    const users = [...new Set([...chosen, ...form.list("others")])];
     const request = { users, action: step.request(form) };
     return plan({
       effect: `${nameAll(users)} ${step.effect}${form.flag("force") ? " Mail that cannot be copied will be left behind." : ""}`,

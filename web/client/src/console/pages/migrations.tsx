@@ -88,14 +88,15 @@ const stepButtons = ({ user, state }: MigrationInfo) =>
 const batchButtons = (rows: MigrationInfo[]) =>
   STEPS.map((step) => {
     const users = rows.flatMap(({ user, state }) => (step.from.includes(state) ? user : []));
-    const count = users.length > BATCH_MAX ? `first ${BATCH_MAX} of ${formatCount(users.length)}` : users.length;
+    const max = step.accountsMax ?? BATCH_MAX;
+    const count = users.length > max ? `first ${formatCount(max)} of ${formatCount(users.length)}` : users.length;
     return (
       users.length > 1 && (
         <ActionButton
           key={step.command}
           label={`${step.label} (${count})`}
           needs="migration-change"
-          action={() => changeMigrations(step, users.slice(0, BATCH_MAX))}
+          action={() => changeMigrations(step, users.slice(0, max))}
         />
       )
     );
