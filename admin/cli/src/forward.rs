@@ -53,11 +53,11 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             keep_copy,
         } => (
             address.clone(),
-            AdminRequest::forward_set(address, targets, keep_copy),
+            AdminRequest::forward_set(address, targets, keep_copy, false),
         ),
         Command::Off { address } => (
             address.clone(),
-            AdminRequest::forward_set(address, Vec::new(), false),
+            AdminRequest::forward_set(address, Vec::new(), false, false),
         ),
     };
     let (sieve, changed) = context.send(request)?;

@@ -131,6 +131,32 @@ impl RequestHandler {
         self.update_disablement(account, &after).await.map(drop)
     }
 
+    /// Suspends a disabled account's forwarding before it gets `targets`, if any of them is remote.
+    pub(crate) async fn suspend_forwarding(
+        &self,
+        account: AccountId,
+        targets: &[Address],
+    ) -> Result<(), AdminError> {
+        if self.first_remote(targets).await?.is_none() {
+            return Ok(());
+        }
+        if !self.mailstore.has_feature(Feature::Disablement).await? {
+            return Err(AdminError::Refused(format!(
+                "the account is disabled, and suspending its forwarding needs feature level {}",
+                Feature::Disablement.level()
+            )));
+        }
+        let after = |record: &AccountRecord, stored: Option<Disablement>| {
+            let stored = stored.unwrap_or(Disablement::new(Disablement::UNRECORDED.by));
+            (!record.enabled).then_some(Disablement {
+                suspends_forwarding: true,
+                ..stored
+            })
+        };
+        self.update_disablement(account, &after).await?;
+        Ok(())
+    }
+
     /// Lets a disabled account use the forwarding that an administrator has just set. Returns
     /// false if that changes nothing.
     ///

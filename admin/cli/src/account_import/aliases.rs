@@ -35,8 +35,9 @@ pub(super) fn fetch_directory(
         };
         (known.domain, state)
     });
-    let accounts = account::all(None, context)?.into_iter();
-    let accounts = accounts.map(|known| known.user.to_lowercase());
+    let accounts = account::all(None, context)?;
+    let disabled = accounts.iter().filter(|known| !known.enabled);
+    let accounts = accounts.iter().map(|known| known.user.to_lowercase());
     let added = rows.iter().filter_map(|row| match &row.entry {
         Entry::Account(new) if report::result(row) == Added => Some(new.address.to_lowercase()),
         _ => None,
@@ -50,6 +51,7 @@ pub(super) fn fetch_directory(
         domains: domains.collect(),
         delimiters: context.ask_all(crate::delimiter::fetch)?,
         accounts: accounts.chain(added).collect(),
+        disabled: disabled.map(|known| known.user.to_lowercase()).collect(),
         aliases: aliases.collect(),
         forwarding_targets_max: config.map(|config| config.sieve.redirects_max),
         ..Directory::default()
@@ -109,7 +111,8 @@ async fn carry_out(
             address,
             targets,
             keep_copy,
-        } => AdminRequest::forward_set(address, targets, keep_copy).request,
+            suspend,
+        } => AdminRequest::forward_set(address, targets, keep_copy, suspend).request,
         Change::CatchAll { domain, target } => AdminRequest::DomainCatchAll {
             domain,
             target: Some(target),
@@ -134,6 +137,7 @@ async fn existing_forwarding(
         address,
         targets,
         keep_copy,
+        ..
     } = change
     else {
         return Ok(None);

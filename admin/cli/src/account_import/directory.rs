@@ -25,6 +25,8 @@ pub(super) struct Directory {
     pub(super) domains: HashMap<Domain, DomainState>,
     pub(super) delimiters: RecipientDelimiters,
     pub(super) accounts: HashSet<Address>,
+    /// Those of the accounts that are disabled.
+    pub(super) disabled: HashSet<Address>,
     pub(super) aliases: HashMap<Address, Vec<Address>>,
     /// Sender addresses, each with a grantee.
     pub(super) send_as: HashSet<(Address, Address)>,
@@ -61,6 +63,7 @@ pub(super) enum Change {
         address: Address,
         targets: Vec<Address>,
         keep_copy: bool,
+        suspend: bool,
     },
     CatchAll {
         domain: Domain,
@@ -249,14 +252,27 @@ impl Directory {
                 "the forwarding is not set: raise sieve.redirects_max to {count}, or forward to an alias"
             ))));
         }
+        let mut outcome = ImportOutcome::noted(Added, "as the account's forwarding");
+        let suspend = self.disabled.contains(&address.to_lowercase());
+        let is_remote = |target: &Address| {
+            let recipients = self.expand(target).recipients;
+            recipients
+                .iter()
+                .any(|one| !self.domains.contains_key(&one.domain))
+        };
+        if suspend && targets.iter().any(is_remote) {
+            let note = "remote targets are suspended while the account is disabled";
+            outcome.notes.push(note.to_owned());
+        }
         let address = address.clone();
         Ok(Decision {
             change: Some(Change::Forwarding {
                 address,
                 targets,
                 keep_copy,
+                suspend,
             }),
-            outcome: omissions.report(ImportOutcome::noted(Added, "as the account's forwarding")),
+            outcome: omissions.report(outcome),
         })
     }
 

@@ -146,3 +146,15 @@ async fn disable_below_the_level_stays_reported_after_an_administrators_change()
         assert_eq!(site.exits(1).await, NONE, "{change}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn imported_forwarding_is_suspended_even_after_a_resumption() {
+    let site = Site::new(false).await;
+    site.run(set_enabled(false)).await;
+    site.run(forward_to("successor@far.test")).await;
+    let mut request = forward_to("home@far.test");
+    request["suspend"] = json!(true);
+    site.run(request).await;
+    assert!(site.forwarding_problems().await.contains("is disabled"));
+    assert_eq!(site.exits(1).await, NONE);
+}
