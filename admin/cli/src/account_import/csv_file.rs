@@ -1,42 +1,40 @@
 //! Tables with a header row: spreadsheets, and database exports such as PostfixAdmin's `mailbox`
-//! and `alias`. The header determines the separator and the meaning of each column.
+//! and `alias`.
 
 use mailrook_admin_api::ImportedAccount;
 use mailrook_types::{Address, Domain};
 
-use super::{AccountFile, Defaults, Entry, csv_record, values};
+use super::{
+    AccountFile, Defaults, Entry,
+    header::{ADDRESS_NAMES, Column, Header, Names, name_and_unit},
+    table::{Item, Record, Table},
+    values,
+};
 
-const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
-/// Number of lines to search for the header row, which title lines may precede.
-const HEADER_LINES_MAX: usize = 20;
-/// NULL, as MySQL and PostgreSQL export it.
-const NULLS: [&str; 2] = ["NULL", "\\N"];
-
-/// Accepted names of each column, without case or punctuation; the preferred name is first.
-const NAMES: [(Column, &str); 15] = [
-    (
-        Column::Address,
-        "address emailaddress email mailaddress primaryemail emailadresse mailadresse mail username \
-         user login account mailbox userprincipalname benutzername benutzer adresse source alias",
-    ),
+const NAMES: Names = &[
+    (Column::Address, ADDRESS_NAMES),
     (Column::Domain, "domain"),
     (
         Column::Name,
-        "displayname fullname realname anzeigename name",
+        "displayname fullname realname anzeigename name nom",
     ),
-    (Column::GivenName, "firstname givenname vorname"),
+    (Column::GivenName, "firstname givenname vorname prénom"),
     (Column::Surname, "lastname surname familyname nachname"),
     (
         Column::Password,
-        "password passwordhash passwd pass pw hash crypt passwort kennwort",
+        "password passwordhash passwd pass pw hash crypt passwort kennwort motdepasse contraseña",
     ),
     (Column::Quota, "quota storagequota quotasize kontingent"),
     (Column::Messages, "quotamessages messagequota maxmessages"),
-    (Column::Active, "active enabled status aktiv accountenabled"),
+    (
+        Column::Active,
+        "active enabled status aktiv accountenabled isactive actif activo",
+    ),
     (
         Column::Disabled,
         "disabled locked suspended gesperrt blockcredential",
     ),
+    (Column::Networks, "allownets allowrealnets"),
     (Column::Aliases, "aliases alias aliase"),
     (Column::ProxyAddresses, "proxyaddresses"),
     (
@@ -47,258 +45,95 @@ const NAMES: [(Column, &str); 15] = [
     (Column::BackendLogin, "backendlogin"),
 ];
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Column {
-    Address,
-    Domain,
-    Name,
-    GivenName,
-    Surname,
-    Password,
-    Quota,
-    Messages,
-    Active,
-    Disabled,
-    Aliases,
-    /// Aliases in Microsoft's syntax.
-    ProxyAddresses,
-    /// Alias targets. A table with this column lists aliases rather than accounts.
-    Targets,
-    Backend,
-    BackendLogin,
-}
-
-/// Layout of a table.
-struct Header {
-    line: usize,
-    separator: char,
-    titles: Vec<String>,
-    columns: Vec<(Column, usize)>,
-    quota_unit: Option<String>,
-    /// True if cells are padded with spaces, as in `address, password`.
-    is_padded: bool,
-}
-
 /// Row of a table.
 struct Cells<'a> {
     header: &'a Header,
-    record: &'a [String],
+    record: &'a Record<'a>,
     line: usize,
     defaults: &'a Defaults,
+    quota_unit: Option<&'a str>,
 }
 
 /// Parses a table; `None` if the text has no header row.
-pub(super) fn parse(text: &str, defaults: &Defaults) -> Option<AccountFile> {
-    let header = Header::find(text)?;
+pub(super) fn parse(text: &str, defaults: &Defaults) -> Result<Option<AccountFile>, String> {
+    let (options, has_domain) = (&defaults.format, defaults.domain.is_some());
+    let Some(header) = Header::find(text, NAMES, options, has_domain)? else {
+        return Ok(None);
+    };
+    if header.index(Column::Targets).is_some() && header.index(Column::Password).is_some() {
+        return Err(format!(
+            "line {} has both passwords and alias targets; specify --column goto= to import \
+             accounts, or --column password= to import aliases",
+            header.line
+        ));
+    }
     let mut file = AccountFile::default();
     for (index, title) in header.titles.iter().enumerate() {
-        if !title.is_empty() && !header.columns.iter().any(|(_, used)| *used == index) {
+        if !title.is_empty() && !is_used(&header, index) {
             file.ignored.insert(title.clone());
         }
     }
-    let mut body = text;
-    for (line, above) in (1..=header.line).zip(text.split_inclusive('\n')) {
-        if above.contains('@') {
-            file.skip(line, "", "precedes the header row");
-        }
-        body = &body[above.len()..];
-    }
-    let mut line = header.line + 1;
-    while !body.is_empty() {
-        let rest = match csv_record::read(body, header.separator, header.is_padded) {
-            Ok((record, rest)) => {
-                let cells = Cells {
-                    header: &header,
-                    record: &record,
-                    line,
-                    defaults,
-                };
-                cells.read(&mut file);
-                rest
-            }
-            Err(reason) => {
-                file.fail(line, None, reason.to_owned());
-                body.split_once('\n').map_or("", |(_, rest)| rest)
-            }
-        };
-        line += body[..body.len() - rest.len()].matches('\n').count();
-        body = rest;
-    }
-    Some(file)
-}
-
-impl Header {
-    /// Finds the header row by choosing the line and separator that yield the most known column
-    /// names. The search stops at the first address after a candidate row.
-    fn find(text: &str) -> Option<Header> {
-        let mut best: Option<Header> = None;
-        for (number, line) in (1..).zip(text.lines()).take(HEADER_LINES_MAX) {
-            if best.is_some() && line.contains('@') {
-                break;
-            }
-            for separator in SEPARATORS {
-                let found = Header::parse(number, line, separator);
-                let width = |header: &Header| (header.columns.len(), header.titles.len());
-                if found.as_ref().map(width) > best.as_ref().map(width) {
-                    best = found;
-                }
-            }
-        }
-        // In a plain list of names, `mail` is a user unless it comes first.
-        let first = text.lines().position(|line| !line.trim().is_empty())? + 1;
-        best.filter(|header| header.titles.len() > 1 || header.line == first)
-    }
-
-    fn parse(number: usize, line: &str, separator: char) -> Option<Header> {
-        let (record, _) = csv_record::read(line, separator, false).ok()?;
-        let titles: Vec<String> = record.iter().map(|title| title.trim().to_owned()).collect();
-        if line.contains('@') || titles.iter().all(|title| title.contains(':')) {
-            return None;
-        }
-        let (names, units): (Vec<String>, Vec<Option<String>>) =
-            titles.iter().map(|title| name_and_unit(title)).unzip();
-        let mut columns: Vec<(Column, usize)> = Vec::new();
-        for (column, known) in NAMES {
-            let is_free = |index: &usize| columns.iter().all(|(_, used)| used != index);
-            let position = |known: &str| names.iter().position(|name| name == known);
-            let index = known.split(' ').filter_map(position).find(is_free);
-            columns.extend(index.map(|index| (column, index)));
-        }
-        let mut header = Header {
-            line: number,
-            separator,
-            is_padded: record.iter().any(|title| title != title.trim())
-                || line.contains(&format!("{separator} \"")),
-            titles,
-            columns,
-            quota_unit: None,
-        };
-        header.index(Column::Address)?;
-        let has = |known: &str| names.iter().any(|name| name == known);
-        // Only in iRedMail's `forwardings` are these alias targets. Other tables list accounts.
-        if !has("destdomain") {
-            header
-                .columns
-                .retain(|(_, index)| names[*index] != "forwarding");
-        }
-        // Aliases have no display name.
-        if header.index(Column::Targets).is_some() {
-            let of_person = [Column::Name, Column::GivenName, Column::Surname];
-            (header.columns).retain(|(column, _)| !of_person.contains(column));
-        }
-        // iRedMail's `mailbox` has PostfixAdmin's columns too, but another unit.
-        let implied_unit = match has("storagenode") {
-            true => Some("MiB"),
-            false => (has("maildir") || has("localpart")).then_some("B"),
-        };
-        let unit = header
-            .index(Column::Quota)
-            .and_then(|index| units[index].clone());
-        header.quota_unit = unit.or_else(|| implied_unit.map(str::to_owned));
-        Some(header)
-    }
-
-    fn index(&self, column: Column) -> Option<usize> {
-        let found = self.columns.iter().find(|(known, _)| *known == column);
-        found.map(|(_, index)| *index)
-    }
-}
-
-/// Reduces `Quota (MB)` and `quota_mb` to `quota` and `MB`, and `E-Mail [required]` to `email`.
-fn name_and_unit(title: &str) -> (String, Option<String>) {
-    let letters = |text: &str| -> String {
-        let letters = text.chars().filter(|c| c.is_alphanumeric());
-        letters.flat_map(char::to_lowercase).collect()
+    let unit = defaults.quota_unit.clone().or_else(|| quota_unit(&header));
+    let table = Table {
+        header: &header,
+        options,
+        has_domain: has_domain || header.index(Column::Domain).is_some(),
     };
-    let (name, remark) = title.split_once(['(', '[']).unwrap_or((title, ""));
-    let (name, remark) = (letters(name), letters(remark));
-    let unit = |text: &str| values::unit(text.trim_start_matches("in")).ok();
-    match name.strip_prefix("quota").and_then(unit) {
-        Some(unit) => ("quota".to_owned(), Some(unit)),
-        None => (name, unit(&remark)),
-    }
+    table.read(text, |line, item| match item {
+        Item::Record(record) => {
+            let cells = Cells {
+                header: &header,
+                record: &record,
+                line,
+                defaults,
+                quota_unit: unit.as_deref(),
+            };
+            cells.read(&mut file);
+        }
+        Item::Skipped(reason) => file.skip(line, "", reason),
+        Item::Failed(reason) => file.fail(line, None, reason),
+    })?;
+    Ok(Some(file))
+}
+
+fn is_used(header: &Header, index: usize) -> bool {
+    let lists = [Column::Aliases, Column::Targets, Column::Networks];
+    let further = (header.alternatives.iter()).filter(|(column, _)| lists.contains(column));
+    let of_alias = [
+        Column::Address,
+        Column::Domain,
+        Column::Active,
+        Column::Disabled,
+        Column::Targets,
+    ];
+    let has_accounts = header.index(Column::Targets).is_none();
+    let mut columns = header.columns.iter().chain(further);
+    columns.any(|(column, at)| *at == index && (has_accounts || of_alias.contains(column)))
+}
+
+fn quota_unit(header: &Header) -> Option<String> {
+    // iRedMail's `mailbox` has PostfixAdmin's columns too, but another unit.
+    let implied = match header.has_name("storagenode") {
+        true => Some("MiB"),
+        false => (header.has_name("maildir") || header.has_name("localpart")).then_some("B"),
+    };
+    let (_, unit) = name_and_unit(&header.titles[header.index(Column::Quota)?]);
+    unit.or_else(|| implied.map(str::to_owned))
 }
 
 impl Cells<'_> {
-    /// Adds the row to the file. Only a row without data leaves no trace in the report.
     fn read(&self, file: &mut AccountFile) {
-        let cells = || self.record.iter().map(|cell| cell.trim());
-        let first = cells().next().unwrap_or_default();
-        let is_comment = first.starts_with('#') && !values::is_formula_error(first);
-        if cells().all(|cell| cell.chars().all(|c| matches!(c, '-' | '+')))
-            || cells().eq(self.header.titles.iter().map(String::as_str))
-            || (is_comment && !first.contains('@') && cells().skip(1).all(str::is_empty))
-        {
-            return;
-        }
-        let address = self.check_shape().and_then(|()| self.address()).ok();
-        if is_comment {
-            let name = address.as_ref().map(Address::to_string).unwrap_or_default();
-            return file.skip(self.line, &name, "begins with #, which marks a comment");
-        }
-        let read = self
-            .check_shape()
-            .and_then(|()| match self.header.index(Column::Targets) {
-                Some(_) => self.read_alias(file),
-                None => self.read_account(file),
-            });
+        let read = match self.header.index(Column::Targets) {
+            Some(_) => self.read_alias(file),
+            None => self.read_account(file),
+        };
         if let Err(reason) = read {
-            file.fail(self.line, address.as_ref(), reason);
+            file.fail(self.line, self.address().ok().as_ref(), reason);
         }
     }
 
-    /// Rejects a row whose cells may be in the wrong columns, or that has absorbed later rows.
-    fn check_shape(&self) -> Result<(), String> {
-        let width = self.header.titles.len();
-        let separator = self.header.separator;
-        if self
-            .record
-            .iter()
-            .skip(width)
-            .any(|cell| !cell.trim().is_empty())
-        {
-            return Err(format!(
-                "the row has more cells than the header; put a cell that contains {separator:?} in \
-                 double quotes"
-            ));
-        }
-        let credentials = [Column::Address, Column::Password].map(|column| self.get(column));
-        let credentials = credentials.map(Option::unwrap_or_default);
-        if credentials.into_iter().any(values::is_formula_error) {
-            return Err("the address or password is a spreadsheet's error value".to_owned());
-        }
-        // A stray quote in a later row may close one that was left open.
-        let is_row = |line: &str| line.contains('@') && line.split(separator).count() >= width;
-        let has_rows = self
-            .record
-            .iter()
-            .any(|cell| cell.lines().skip(1).any(is_row));
-        match has_rows || credentials.iter().any(|cell| cell.contains('\n')) {
-            true => Err(format!(
-                "a double quote is not closed, and hides the rows up to line {}",
-                self.line + self.record.concat().matches('\n').count()
-            )),
-            false => Ok(()),
-        }
-    }
-
-    fn raw(&self, column: Column) -> Option<&str> {
-        let cell = self
-            .record
-            .get(self.header.index(column)?)
-            .map_or("", String::as_str);
-        Some(if NULLS.contains(&cell.trim()) {
-            ""
-        } else {
-            cell
-        })
-    }
-
-    /// Trimmed content of a cell, unless it is empty or the table lacks the column.
     fn get(&self, column: Column) -> Option<&str> {
-        self.raw(column)
-            .map(str::trim)
-            .filter(|cell| !cell.is_empty())
+        self.record.get(column)
     }
 
     fn domain(&self) -> Option<Domain> {
@@ -316,7 +151,7 @@ impl Cells<'_> {
     fn name(&self) -> Option<String> {
         let (name, given) = (self.get(Column::Name), self.get(Column::GivenName));
         let parts = match (name, given, self.get(Column::Surname)) {
-            // In German sheets, `Name` beside a given name is the surname.
+            // In German and French sheets, `Name` beside a given name is the surname.
             (Some(name), Some(given), _)
                 if self.header.index(Column::Surname).is_none() && !name.contains(given) =>
             {
@@ -330,31 +165,31 @@ impl Cells<'_> {
     }
 
     fn is_disabled(&self) -> Result<bool, String> {
-        let state = |column, yes_disables| match self.raw(column) {
-            Some(cell) => values::is_disabled(cell.trim(), yes_disables),
+        let state = |column, yes_disables| match self.header.index(column) {
+            Some(_) => values::is_disabled(self.get(column).unwrap_or_default(), yes_disables),
             None => Ok(false),
         };
         Ok(state(Column::Active, false)? || state(Column::Disabled, true)?)
     }
 
-    fn list(&self, column: Column) -> impl Iterator<Item = &str> {
-        let cell = self.get(column).unwrap_or_default();
-        let items = cell.split(|c: char| c.is_whitespace() || matches!(c, ',' | ';'));
-        items.filter(|item| !item.is_empty())
+    fn list(&self, column: Column) -> Result<Vec<&str>, String> {
+        let mut items = Vec::new();
+        for cell in self.record.all(column) {
+            items.extend(values::address_list(cell)?);
+        }
+        Ok(items)
     }
 
     fn read_account(&self, file: &mut AccountFile) -> Result<(), String> {
         let mut account = ImportedAccount::new(self.address()?);
         account.name = self.name();
         let user = self.get(Column::Address).unwrap_or_default();
-        let password = self.raw(Column::Password);
+        let password = self.record.password(self.defaults.is_plaintext())?;
         let scheme = self.defaults.scheme.as_deref();
-        account.password = values::password(password.unwrap_or_default(), scheme, user)?;
-        let unit = self.header.quota_unit.as_deref();
-        let unit = self.defaults.quota_unit.as_deref().or(unit);
+        account.password = values::password(password, scheme, user)?;
         let quota = self
             .get(Column::Quota)
-            .map(|text| values::quota(text, unit));
+            .map(|text| values::quota(text, self.quota_unit));
         account.quota_bytes = quota.transpose()?;
         account.quota_messages = self.get(Column::Messages).map(values::count).transpose()?;
         account.disabled = self.is_disabled()?;
@@ -368,10 +203,14 @@ impl Cells<'_> {
                     .to_owned(),
             );
         }
+        let aliases = self.list(Column::Aliases)?;
+        if !self.record.all(Column::Networks).is_empty() {
+            file.restricted.insert(self.line);
+        }
         let owner = account.address.clone();
         file.push(self.line, Entry::Account(account));
         let proxies = values::proxy_addresses(self.get(Column::ProxyAddresses).unwrap_or_default());
-        for alias in self.list(Column::Aliases).chain(proxies) {
+        for alias in aliases.into_iter().chain(proxies) {
             match values::address(alias, Some(&owner.domain)) {
                 Ok(address) if address.to_lowercase() == owner.to_lowercase() => {}
                 Ok(address) if address.domain.as_str().ends_with(".onmicrosoft.com") => {
@@ -405,7 +244,7 @@ impl Cells<'_> {
             None => self.address()?.domain,
         };
         let mut targets = Vec::new();
-        for target in self.list(Column::Targets) {
+        for target in self.list(Column::Targets)? {
             // PostfixAdmin's vacation service: `user#domain@autoreply.domain`.
             if target.contains(&format!("#{domain}@")) {
                 file.skip(

@@ -9,33 +9,55 @@
 const UNCLOSED: &str =
     "a double quote is not closed; enclose the whole cell in quotes, and double those within it";
 
-/// Reads the first row of `text`, and returns its cells and the text after it. If `is_padded`,
-/// spaces around a cell without quotes are dropped.
-pub(crate) fn read(
-    mut text: &str,
-    separator: char,
-    is_padded: bool,
-) -> Result<(Vec<String>, &str), &'static str> {
+/// Content of a cell, without the quotes around it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Cell {
+    pub(crate) text: String,
+    pub(crate) is_quoted: bool,
+}
+
+impl Cell {
+    pub(crate) fn trimmed(&self) -> &str {
+        self.text.trim()
+    }
+}
+
+/// Reads the first row of `text`, and returns its cells, at least one, and the text after it.
+pub(crate) fn read(mut text: &str, separator: char) -> Result<(Vec<Cell>, &str), &'static str> {
     let ends = [separator, '\n'];
     let mut cells = Vec::new();
     loop {
         let quoted = text.trim_start_matches(' ').strip_prefix('"');
-        let (cell, rest) = match quoted.map(split_at_closing_quote).transpose()? {
+        let (cell, is_quoted, rest) = match quoted.map(split_at_closing_quote).transpose()? {
             Some((content, rest)) if rest.is_empty() || rest.starts_with(ends) => {
-                (content.replace("\"\"", "\""), rest)
+                (content.replace("\"\"", "\""), true, rest)
             }
             Some((content, _)) if content.contains(ends) => return Err(UNCLOSED),
             _ => {
                 let (cell, rest) = text.split_at(text.find(ends).unwrap_or(text.len()));
-                (if is_padded { cell.trim() } else { cell }.to_owned(), rest)
+                (cell.to_owned(), false, rest)
             }
         };
-        cells.push(cell);
+        cells.push(Cell {
+            text: cell,
+            is_quoted,
+        });
         match rest.strip_prefix(separator) {
             Some(next) => text = next,
             None => return Ok((cells, rest.strip_prefix('\n').unwrap_or(rest))),
         }
     }
+}
+
+/// Like [`read`], for `mysql --batch` and PostgreSQL's `COPY`, which have escapes instead of quotes.
+pub(super) fn read_escaped(text: &str) -> (Vec<Cell>, &str) {
+    let (line, rest) = text.split_once('\n').unwrap_or((text, ""));
+    let unescape = |part: &str| part.replace("\\t", "\t").replace("\\n", "\n");
+    let cells = line.split('\t').map(|cell| Cell {
+        text: Vec::from_iter(cell.split("\\\\").map(unescape)).join("\\"),
+        is_quoted: false,
+    });
+    (cells.collect(), rest)
 }
 
 /// Splits at the first quote that is not doubled, and drops the spaces after it.
@@ -62,7 +84,11 @@ mod tests {
                 .map(|unit| pieces[number / unit % 6])
                 .concat();
             let text = format!("\"{0}\", \"{0}\" \nnext", cell.replace('"', "\"\""));
-            assert_eq!(read(&text, ',', true), Ok((vec![cell; 2], "next")));
+            let cell = Cell {
+                text: cell,
+                is_quoted: true,
+            };
+            assert_eq!(read(&text, ','), Ok((vec![cell; 2], "next")));
         }
     }
 }

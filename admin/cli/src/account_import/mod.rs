@@ -7,10 +7,15 @@ mod aliases;
 mod csv_file;
 pub(crate) mod csv_record;
 mod directory;
+#[cfg(test)]
+pub(crate) mod generated;
+pub(crate) mod header;
+pub(crate) mod options;
 mod order;
 mod passwd_file;
 mod report;
 pub(crate) mod site;
+pub(crate) mod table;
 #[cfg(test)]
 mod tests;
 pub(crate) mod text;
@@ -26,10 +31,11 @@ use std::{
 use clap::Args;
 use mailrook_admin_api::{
     AdminRequest, HostingRequest, IMPORTED_ACCOUNTS_MAX, ImportOutcome, ImportResult,
-    ImportedAccount,
+    ImportedAccount, ImportedSecret,
 };
 use mailrook_types::{Address, Domain};
 
+use self::{options::FormatOptions, text::Text};
 use super::{CliError, Context, alias, counted};
 
 /// Maximum size of an import file: enough for a million accounts.
@@ -37,6 +43,8 @@ const FILE_BYTES_MAX: u64 = 256 << 20;
 
 /// Line number of a row that does not come from one file.
 const NO_LINE: usize = 0;
+
+const RESTRICTED: &str = "disabled, because Mailrook cannot restrict logins to allow_nets";
 
 /// Arguments of `mailrook account import`.
 #[derive(Debug, Args)]
@@ -50,7 +58,7 @@ pub struct ImportArguments {
     dry_run: bool,
 }
 
-/// Default values for the fields that a row omits.
+/// Default values for the fields that a row omits, and choices that the file leaves open.
 #[derive(Debug, Default, Args)]
 struct Defaults {
     /// Domain to append to user names without one
@@ -65,6 +73,11 @@ struct Defaults {
     /// Back end that hosts the new accounts until they are migrated
     #[arg(long, value_name = "NAME")]
     backend: Option<String>,
+    /// Let accounts with allow_nets log in from anywhere, instead of disabling them
+    #[arg(long)]
+    ignore_allow_nets: bool,
+    #[command(flatten)]
+    format: FormatOptions,
 }
 
 /// Parsed content of an import file.
@@ -73,6 +86,8 @@ struct AccountFile {
     rows: Vec<Row>,
     /// Names of the columns and fields that the import ignores.
     ignored: BTreeSet<String>,
+    /// Lines of the accounts that could log in only from certain networks.
+    restricted: BTreeSet<usize>,
 }
 
 /// One item to import. A line of the file may yield several items: an account and its aliases.
@@ -114,14 +129,27 @@ enum Entry {
 pub fn run(arguments: &ImportArguments, context: &Context) -> Result<(), CliError> {
     let refused = |why: String| CliError::Refused(format!("{}: {why}", arguments.file.display()));
     let bytes = read(&arguments.file).map_err(|error| refused(error.to_string()))?;
-    let text = text::decode(&bytes).map_err(refused)?;
+    let text = text::decode_as(&bytes, arguments.defaults.format.encoding).map_err(refused)?;
     if text.is_guessed {
         let warning = "the file is not UTF-8, and is read as Windows-1252; check names and plaintext \
                        passwords that are not ASCII";
         context.output.warn(warning);
     }
-    let mut file = parse(&text.content, &arguments.defaults).map_err(refused)?;
+    let mut file = parse(&text, &arguments.defaults).map_err(refused)?;
     let stopped = import(&mut file.rows, arguments.dry_run, context);
+    for row in &mut file.rows {
+        if let (Entry::Account(_), Some(outcome)) = (&row.entry, &mut row.outcome)
+            && outcome.result != ImportResult::Failed
+            && file.restricted.contains(&row.line)
+        {
+            outcome.notes.push(RESTRICTED.to_owned());
+        }
+    }
+    if !file.restricted.is_empty() {
+        let warning = "accounts with allow_nets are imported disabled; `mailrook account enable` \
+                       lets them log in from anywhere";
+        context.output.warn(warning);
+    }
     finish(&file, stopped, arguments.dry_run, context)
 }
 
@@ -144,13 +172,17 @@ fn finish(
     }
     stopped?;
     let has_failed = |row: &&Row| report::result(row) == ImportResult::Failed;
-    match file.rows.iter().filter(has_failed).count() as u64 {
-        0 => Ok(()),
-        failed => Err(CliError::Refused(format!(
-            "{} failed; correct the causes, and run the command again",
-            counted(failed, "item", "items")
-        ))),
-    }
+    let first = file.rows.iter().find(has_failed).map(|row| row.line);
+    let place = match first {
+        None => return Ok(()),
+        Some(NO_LINE) => String::new(),
+        Some(line) => format!(", starting at line {line}"),
+    };
+    let count = file.rows.iter().filter(has_failed).count() as u64;
+    Err(CliError::Refused(format!(
+        "{} failed{place}; correct the causes, and run the command again",
+        counted(count, "item", "items")
+    )))
 }
 
 pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
@@ -168,14 +200,25 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     }
 }
 
-fn parse(text: &str, defaults: &Defaults) -> Result<AccountFile, String> {
-    let mut file = match csv_file::parse(text, defaults) {
-        Some(file) => file,
-        None if passwd_file::is_plausible(text) => passwd_file::parse(text, defaults),
-        None => {
+fn parse(decoded: &Text, defaults: &Defaults) -> Result<AccountFile, String> {
+    let text = decoded.content.as_str();
+    let is_dn = |line: &str| line.starts_with("dn: ") || line.starts_with("dn:: ");
+    let mut file = match (
+        csv_file::parse(text, defaults)?,
+        text.lines().position(is_dn),
+    ) {
+        (Some(file), _) => file,
+        (None, Some(at)) => {
+            return Err(format!(
+                "line {}: LDIF cannot be imported; export a table, or use `mailrook account sync`",
+                at + 1
+            ));
+        }
+        _ if passwd_file::is_plausible(text) => passwd_file::parse(text, defaults),
+        _ => {
             return Err(
-                "expected lines of the form user:password, or a table whose header row \
-                        names the columns, such as: address,password,quota"
+                "line 1: expected user:password, or a header row that names the columns, such as \
+                 address,password,quota; for other titles, specify --column address=TITLE"
                     .to_owned(),
             );
         }
@@ -183,9 +226,48 @@ fn parse(text: &str, defaults: &Defaults) -> Result<AccountFile, String> {
     if file.rows.is_empty() {
         return Err("the file has no accounts or aliases".to_owned());
     }
+    if defaults.ignore_allow_nets {
+        file.restricted.clear();
+    }
+    for row in &mut file.rows {
+        if let Entry::Account(account) = &mut row.entry {
+            account.disabled |= file.restricted.contains(&row.line);
+        }
+        if let Err(reason) = check_encoding(&row.entry, decoded) {
+            row.entry = Entry::Other(report::name(&row.entry));
+            row.outcome = Some(failed(reason));
+        }
+    }
     mark_duplicates(&mut file.rows);
     merge_targets(&mut file.rows);
     Ok(file)
+}
+
+fn check_encoding(entry: &Entry, text: &Text) -> Result<(), String> {
+    let name = report::name(entry).unwrap_or_default();
+    match entry {
+        Entry::Account(account) => {
+            if let Some(ImportedSecret::Plaintext(password)) = &account.password {
+                text.check_encoding("", password.reveal())?;
+            }
+            text.check_encoding(account.backend_login.as_deref().unwrap_or_default(), "")?;
+            text.check_encoding(&name, account.name.as_deref().unwrap_or_default())
+        }
+        Entry::Other(_) => Ok(()),
+        _ => text.check_encoding(&format!("{name}{}", report::describe(entry).concat()), ""),
+    }
+}
+
+/// Fails the aliases of an account that has failed. They would reach another holder of its address,
+/// or the catch-all.
+fn fail_orphaned_aliases(rows: &mut [Row]) {
+    for line in rows.chunk_by_mut(|one, next| one.line == next.line) {
+        if line[0].outcome.is_some() && report::result(&line[0]) == ImportResult::Failed {
+            for row in line.iter_mut().filter(|row| row.outcome.is_none()) {
+                row.outcome = Some(failed("its account was not imported"));
+            }
+        }
+    }
 }
 
 /// Skips duplicate rows for an account, and fails those that contradict the account's first row.
@@ -275,6 +357,7 @@ fn import(rows: &mut [Row], dry_run: bool, context: &Context) -> Result<(), CliE
     if dry_run {
         apply_account_limits(rows, context)?;
     }
+    fail_orphaned_aliases(rows);
     if rows.iter().all(|row| row.outcome.is_some()) {
         return Ok(());
     }
@@ -311,6 +394,14 @@ fn apply_account_limits(rows: &mut [Row], context: &Context) -> Result<(), CliEr
 
 fn failed(reason: impl Into<String>) -> ImportOutcome {
     ImportOutcome::noted(ImportResult::Failed, reason)
+}
+
+impl Defaults {
+    /// True if a password without a prefix is plaintext.
+    fn is_plaintext(&self) -> bool {
+        let scheme = self.scheme.as_deref().unwrap_or_default();
+        ["PLAIN", "CLEAR", "CLEARTEXT"].contains(&scheme.to_ascii_uppercase().as_str())
+    }
 }
 
 impl AccountFile {

@@ -1,12 +1,10 @@
 //! Lines of a Dovecot passwd-file, `user:password:uid:gid:gecos:home:shell:extra fields`, and of
 //! shadow(5), `user:password:changed:min:max:warn:inactive:expires:`.
 
-use std::collections::BTreeSet;
-
-use mailrook_admin_api::ImportedAccount;
+use mailrook_admin_api::{ImportedAccount, ImportedSecret};
 use mailrook_types::Timestamp;
 
-use super::{AccountFile, Defaults, Entry, values};
+use super::{AccountFile, Defaults, Entry, options::CommentedRows, table::COMMENT, values};
 
 const DAY_MS: i64 = 86_400_000;
 
@@ -16,72 +14,94 @@ pub(super) fn is_plausible(text: &str) -> bool {
         let user = line.split(':').next().unwrap_or_default();
         !user.trim().contains([',', ';', '\t', '|'])
     };
-    let (fitting, others): (Vec<_>, Vec<_>) = lines(text).partition(|(_, line)| has_one_name(line));
+    let (fitting, others): (Vec<_>, Vec<_>) = text
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty() && !line.starts_with('#'))
+        .partition(|line| has_one_name(line));
     fitting.len() > others.len() || others.is_empty()
 }
 
 pub(super) fn parse(text: &str, defaults: &Defaults) -> AccountFile {
     let mut file = AccountFile::default();
-    for (number, line) in lines(text) {
-        let fields: Vec<&str> = line.splitn(8, ':').collect();
-        let field = |index: usize| fields.get(index).copied().unwrap_or_default();
-        let (user, password) = (field(0).trim(), field(1));
-        let shadow = shadow_expiry(line);
-        let unlocked = password.trim_start_matches('!');
-        let has_no_password = matches!(unlocked.trim(), "" | "*" | "x");
-        if shadow.is_some() && (user == "root" || has_no_password) {
-            file.skip(number, user, "a system account, or one without a password");
-            continue;
-        }
-        let address = match values::address(user, defaults.domain.as_ref()) {
-            Ok(address) => address,
-            Err(reason) => {
-                file.fail(number, None, reason);
-                continue;
-            }
-        };
-        let mut account = ImportedAccount::new(address);
-        // The name is the first part of the GECOS field; the room and phone numbers follow.
-        let name = field(4).split(',').next().unwrap_or_default().trim();
-        account.name = (shadow.is_none() && !name.is_empty()).then(|| name.to_owned());
-        account.backend.clone_from(&defaults.backend);
-        // A user without a domain has none at the old server either.
-        account.backend_login =
-            (account.backend.is_some() && !user.contains('@')).then(|| user.to_owned());
-        let scheme = shadow.map(|_| "CRYPT").or(defaults.scheme.as_deref());
-        // `passwd -l` puts a `!` before the hash. A plaintext password may begin with one, too.
-        let is_plaintext = scheme.is_some_and(|name| {
-            ["PLAIN", "CLEAR", "CLEARTEXT"].contains(&name.to_ascii_uppercase().as_str())
-        });
-        account.disabled = unlocked != password && !is_plaintext;
-        let password = match (has_no_password, account.disabled) {
-            (true, _) => "",
-            (false, true) => unlocked,
-            (false, false) => password,
-        };
-        let read = values::password(password, scheme, user).and_then(|password| {
-            account.password = password;
-            match shadow {
-                Some(expiry) => {
-                    let today = Timestamp::now().0 / DAY_MS;
-                    account.disabled |= expiry.is_some_and(|day| day <= today);
-                    Ok(())
-                }
-                None => read_extra_fields(field(7), &mut account, &mut file.ignored),
-            }
-        });
-        match read {
-            Ok(()) => file.push(number, Entry::Account(account)),
-            Err(reason) => file.fail(number, Some(&account.address), reason),
+    let reads_comments = defaults.format.commented_rows == Some(CommentedRows::Read);
+    for (number, line) in (1..).zip(text.lines()) {
+        let user = line.split(':').next().unwrap_or_default().trim();
+        let is_record =
+            line.contains([':', '@']) && !user.trim_start_matches(['#', ' ']).contains(' ');
+        match user.starts_with('#') {
+            true if !is_record => {}
+            true if !reads_comments => file.skip(number, "", COMMENT),
+            _ if line.trim().is_empty() => {}
+            _ => read_line(number, line, defaults, &mut file),
         }
     }
     file
 }
 
-/// Returns the lines with their line numbers, skipping empty lines and comments.
-fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    let numbered = (1..).zip(text.lines());
-    numbered.filter(|(_, line)| !line.trim().is_empty() && !line.trim_start().starts_with('#'))
+fn read_line(number: usize, line: &str, defaults: &Defaults, file: &mut AccountFile) {
+    let fields: Vec<&str> = line.splitn(8, ':').collect();
+    let field = |index: usize| fields.get(index).copied().unwrap_or_default();
+    let (user, password) = (field(0).trim(), field(1));
+    // A line of a passwd-file with a spare colon looks like shadow, but has no date of last change.
+    let shadow = shadow_expiry(line).filter(|_| !defaults.is_plaintext() || !field(2).is_empty());
+    // `passwd -l` puts a `!` before the hash. A plaintext password may begin with one, too.
+    let may_be_locked = shadow.is_some()
+        || !defaults.is_plaintext()
+        || matches!(password, "!" | "!!" | "!*")
+        || (password.starts_with("!{") && password.contains('}'));
+    let unlocked = match may_be_locked {
+        true => password.trim_start_matches('!'),
+        false => password,
+    };
+    let has_no_password = matches!(unlocked.trim(), "" | "*" | "x");
+    if shadow.is_some() && (user == "root" || has_no_password) {
+        return file.skip(number, user, "a system account, or one without a password");
+    }
+    let mut account = match values::address(user, defaults.domain.as_ref()) {
+        Ok(address) => ImportedAccount::new(address),
+        Err(reason) => return file.fail(number, None, reason),
+    };
+    // The name is the first part of the GECOS field; the room and phone numbers follow.
+    let name = field(4).split(',').next().unwrap_or_default().trim();
+    account.name = (shadow.is_none() && !name.is_empty()).then(|| name.to_owned());
+    account.backend.clone_from(&defaults.backend);
+    // A user without a domain has none at the old server either.
+    account.backend_login =
+        (account.backend.is_some() && !user.contains('@')).then(|| user.to_owned());
+    account.disabled = unlocked != password;
+    let scheme = shadow.map(|_| "CRYPT").or(defaults.scheme.as_deref());
+    let password = if has_no_password { "" } else { unlocked };
+    let read = values::password(password, scheme, user).and_then(|password| {
+        if matches!(password, Some(ImportedSecret::Plaintext(_))) && !are_ids(field(2), field(3)) {
+            return Err(
+                "the password may contain a colon; write it in Base64 after {PLAIN.B64}, or give \
+                 the line both a uid and a gid"
+                    .to_owned(),
+            );
+        }
+        account.password = password;
+        match shadow {
+            Some(expiry) => {
+                let today = Timestamp::now().0 / DAY_MS;
+                account.disabled |= expiry.is_some_and(|day| day <= today);
+                Ok(())
+            }
+            None => read_extra_fields(number, field(7), &mut account, file),
+        }
+    });
+    match read {
+        Ok(()) => file.push(number, Entry::Account(account)),
+        Err(reason) => file.fail(number, Some(&account.address), reason),
+    }
+}
+
+/// True if two fields can be a uid and a gid, rather than the rest of a password.
+fn are_ids(uid: &str, gid: &str) -> bool {
+    let (uid, gid) = (uid.trim(), gid.trim());
+    let mut chars = uid.chars().chain(gid.chars());
+    chars.all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+        && (uid.is_empty() || !gid.is_empty())
 }
 
 /// For a line of shadow(5), returns the day on which the account expires, if it does.
@@ -96,9 +116,10 @@ fn shadow_expiry(line: &str) -> Option<Option<i64>> {
 }
 
 fn read_extra_fields(
+    line: usize,
     fields: &str,
     account: &mut ImportedAccount,
-    ignored: &mut BTreeSet<String>,
+    file: &mut AccountFile,
 ) -> Result<(), String> {
     for field in fields.split_whitespace() {
         let (name, value) = field.split_once('=').unwrap_or((field, ""));
@@ -107,13 +128,16 @@ fn read_extra_fields(
         match key.trim_end_matches(|c: char| c.is_ascii_digit()) {
             // Dovecot does not look at the value of these flags.
             "nologin" | "fail" => account.disabled = true,
+            "allow_nets" | "allow_real_nets" => {
+                file.restricted.insert(line);
+            }
             "quota_rule" if value.starts_with("*:") => {
                 read_quota_rule(&value[2..], account)?;
             }
             "quota_storage_size" => account.quota_bytes = Some(dovecot_size(value, "B")?),
             "quota_message_count" => account.quota_messages = Some(values::count(value)?),
             _ => {
-                ignored.insert(name.to_owned());
+                file.ignored.insert(name.to_owned());
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Files as Dovecot, PostfixAdmin and spreadsheets write them.
 
-use mailrook_admin_api::ImportedSecret;
+use clap::FromArgMatches;
 
 use super::*;
 
@@ -14,7 +14,7 @@ fn plaintext() -> Defaults {
 }
 
 fn file(bytes: &[u8], defaults: &Defaults) -> Result<AccountFile, String> {
-    parse(&text::decode(bytes)?.content, defaults)
+    parse(&text::decode_as(bytes, defaults.format.encoding)?, defaults)
 }
 
 /// One line for each row: its number, its name, and what it says or why it is not imported.
@@ -57,10 +57,7 @@ fn a_passwd_file_gives_hashes_quotas_and_states() {
     ];
     assert_eq!(lines(&text, &Defaults::default()), expected);
     let ignored = file(text.as_bytes(), &Defaults::default()).unwrap().ignored;
-    assert_eq!(
-        Vec::from_iter(ignored),
-        ["allow_nets", "userdb_quota_rule2"]
-    );
+    assert_eq!(Vec::from_iter(ignored), ["userdb_quota_rule2"]);
 }
 
 #[test]
@@ -298,9 +295,11 @@ fn every_line_with_data_is_in_the_report() {
     let text = "team;user;password\n#N/A;ben;pw\n#Sales;eve;pw\nx;joe;#N/A\nx;ann;\"a\nx;bob;b\"\n";
     let expected = [
         "2 ben@a.test password PLAIN",
-        "3 eve@a.test Skipped: begins with #, which marks a comment",
+        "3 - Failed: the row begins with #, and may be commented out; specify --commented-rows skip \
+         or --commented-rows read",
         "4 - Failed: the address or password is a spreadsheet's error value",
-        "5 - Failed: a double quote is not closed, and hides the rows up to line 6",
+        "5 - Failed: a double quote is not closed, and hides the rows up to line 6; if they are one \
+         cell, specify --dialect csv",
     ];
     assert_eq!(lines(text, &defaults), expected);
 }
@@ -369,4 +368,134 @@ fn aliases_keep_their_valid_targets_and_name_the_others() {
         "left out gone@a.test: no such account or alias",
     ];
     assert_eq!(notes, expected);
+}
+
+/// Parses the options of a command line.
+fn with_options(words: &str) -> Defaults {
+    let command = ImportArguments::augment_args(clap::Command::new("import"));
+    let line = format!("import - --scheme PLAIN --domain a.test {words}");
+    let matches = command
+        .try_get_matches_from(line.split_whitespace())
+        .unwrap();
+    ImportArguments::from_arg_matches(&matches)
+        .unwrap()
+        .defaults
+}
+
+fn first_password(text: &str, defaults: &Defaults) -> String {
+    let rows = file(text.as_bytes(), defaults).unwrap().rows;
+    match &rows[0].entry {
+        Entry::Account(ImportedAccount {
+            password: Some(ImportedSecret::Plaintext(password)),
+            ..
+        }) => password.reveal().to_owned(),
+        _ => panic!("{rows:?}"),
+    }
+}
+
+#[test]
+fn password_in_the_first_column_may_begin_with_a_hash_sign() {
+    for cell in ["#pw", "\"#pw\""] {
+        let text = format!("password,email\n# first wave\n{cell},a@a.test\n");
+        assert_eq!(first_password(&text, &plaintext()), "#pw");
+    }
+}
+
+#[test]
+fn each_ambiguity_names_its_line_and_the_option_that_settles_it() {
+    let cases: [(&[u8], usize, &str); 15] = [
+        (b"email,pw\n#a@a.test,p\n", 2, "--commented-rows skip"),
+        (b"name,email\n#1 Fan,a@a.test\n", 2, "--commented-rows read"),
+        (b"email,pw\na@a.test,NULL\n", 2, "--dialect csv"),
+        (b"email,surname\na@a.test,NULL\n", 2, "--dialect sql"),
+        (b"email\tpw\na@a.test\tp\\\\w\n", 2, "--dialect sql"),
+        (b"email,name,pw\na@a.test,p\n", 2, "--dialect csv"),
+        (b"user,name,pw\na,\"A,p\nb,B\",q\n", 2, "--dialect csv"),
+        (b"user,size\na,1\nTotal,1\n", 3, "--dialect csv"),
+        (
+            b"user,email\na@a.test,b@a.test\n",
+            2,
+            "--column address=user",
+        ),
+        (b"user,pw,pw\na,p,q\n", 2, "--column pw=3"),
+        (b"user,pw,target\na,p,b\n", 1, "--column goto="),
+        (b"Konto,Raum\na,1\n", 1, "--column address=konto"),
+        (b"user,x\na,A\nmail,Name\nb,B\n", 1, "--header-line 1"),
+        (
+            b"email,name\na@a.test,A\nname,email\n",
+            3,
+            "--header-line 1",
+        ),
+        (b"email\nj\xf8rg@a.test\n", 2, "--encoding windows-1250"),
+    ];
+    for (bytes, line, option) in cases {
+        let failure = |words: &str| match file(bytes, &with_options(words)) {
+            Ok(file) => file.rows.iter().find_map(|row| {
+                let outcome = row
+                    .outcome
+                    .as_ref()
+                    .filter(|of| of.result == ImportResult::Failed)?;
+                Some(format!("line {}: {}", row.line, outcome.notes[0]))
+            }),
+            Err(error) => Some(error),
+        };
+        let text = String::from_utf8_lossy(bytes);
+        let (error, name) = (failure("").expect(&text), option.split(' ').next().unwrap());
+        assert!(
+            error.starts_with(&format!("line {line}")) && error.contains(name),
+            "{text}{error}"
+        );
+        assert_eq!(failure(option), None, "{text}");
+    }
+}
+
+#[test]
+fn dialect_decides_what_quotes_and_backslashes_mean() {
+    let text = "email\tpw\na@a.test\t\"p\\\\n\"\n";
+    assert_eq!(
+        first_password(text, &with_options("--dialect sql")),
+        "\"p\\n\""
+    );
+    assert_eq!(
+        first_password(text, &with_options("--dialect csv")),
+        "p\\\\n"
+    );
+}
+
+#[test]
+fn parts_of_a_value_do_not_become_records() {
+    for text in [
+        "address,goto\nall@a.test,Ann Berg <x@b.test>\n",
+        "a@a.test:pass:word\n",
+    ] {
+        let found = lines(text, &plaintext());
+        assert!(found.len() == 1 && found[0].contains("Failed"), "{found:?}");
+    }
+    let found = lines("email,Alias 1,Alias 2\na@a.test,-,b\n", &plaintext());
+    assert_eq!(found[1..], ["2 b@a.test to a@a.test"]);
+    let ldif = b"dn: uid=a,dc=test\ncn:: SsO2cmc=\n";
+    assert!(file(ldif, &with_options("")).unwrap_err().contains("LDIF"));
+}
+
+#[test]
+fn aliases_of_a_failed_account_fail_too() {
+    let text = b"email,name,aliases\na@a.test,Ann,ann\na@a.test,Al,al\n";
+    let mut rows = file(text, &plaintext()).unwrap().rows;
+    fail_orphaned_aliases(&mut rows);
+    let have_failed = Vec::from_iter(rows.iter().map(|row| row.outcome.is_some()));
+    assert_eq!(have_failed, [false, false, true, true]);
+}
+
+#[test]
+fn allow_nets_disables_the_account_unless_it_is_waived() {
+    for text in [
+        "a:p::::::allow_nets=::1,192.0.2.0/24\nb:p\n",
+        "username,allow_nets\na,192.0.2.1\nb,NULL\n",
+    ] {
+        for (words, expected) in [("", [true, false]), ("--ignore-allow-nets", [false; 2])] {
+            let found = lines(text, &with_options(words));
+            let disabled = Vec::from_iter(found.iter().map(|line| line.ends_with("disabled")));
+            assert_eq!(disabled, expected, "{found:?}");
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! Decoding of text files in the encodings that editors and spreadsheets use.
 
+use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
 /// Text with LF line ends.
@@ -7,34 +8,65 @@ pub(crate) struct Text {
     pub(crate) content: String,
     /// True if the encoding had to be guessed, because a line was neither UTF-8 nor UTF-16.
     pub(crate) is_guessed: bool,
+    /// True if such lines are more likely to be in another encoding than Windows-1252.
+    is_doubtful: bool,
+}
+
+impl Text {
+    /// Fails if one of the addresses depends on a guessed encoding, or one of the other values on a
+    /// doubtful guess.
+    pub(crate) fn check_encoding(&self, addresses: &str, values: &str) -> Result<(), String> {
+        // The detector knows neither DOS nor Mac code pages, whose letters become other signs.
+        let is_western = |c: char| matches!(c, 'À'..='ÿ') || "€£§°’–œ\u{a0}".contains(c);
+        let is_certain = |c: char| !self.is_doubtful && is_western(c);
+        // Words in other alphabets become runs of accented letters.
+        let mut runs = values.split(|c: char| c.is_ascii());
+        let is_latin = |run: &str| run.chars().count() <= 3 && run.chars().all(is_certain);
+        if !self.is_guessed || (addresses.is_ascii() && runs.all(is_latin)) {
+            return Ok(());
+        }
+        Err("the text is not UTF-8; specify --encoding, such as windows-1252".to_owned())
+    }
 }
 
 pub(crate) fn decode(bytes: &[u8]) -> Result<Text, String> {
+    decode_as(bytes, None)
+}
+
+/// A byte order mark overrides the `stated` encoding.
+pub(crate) fn decode_as(bytes: &[u8], stated: Option<&'static Encoding>) -> Result<Text, String> {
     // The signatures of ZIP (.xlsx, .ods) and of OLE (.xls).
     if bytes.starts_with(b"PK\x03\x04") || bytes.starts_with(b"\xd0\xcf\x11\xe0") {
         return Err("this is a spreadsheet or an archive; save the sheet as CSV".to_owned());
     }
-    let (encoding, bom_len) = Encoding::for_bom(bytes).unwrap_or(match bytes {
+    let declared = Encoding::for_bom(bytes).or(stated.map(|encoding| (encoding, 0)));
+    let (encoding, bom_len) = declared.unwrap_or(match bytes {
         [0, _, ..] => (UTF_16BE, 0),
         [_, 0, ..] => (UTF_16LE, 0),
         _ => (UTF_8, 0),
     });
     let bytes = &bytes[bom_len..];
-    let mut is_guessed = false;
+    let mut guessed = Vec::new();
     let mut content = String::with_capacity(bytes.len());
-    if encoding == UTF_8 {
+    if encoding == UTF_8 && stated.is_none() {
         // A file that was edited over the years may mix encodings.
         for line in bytes.split_inclusive(|byte| *byte == b'\n') {
             match str::from_utf8(line) {
                 Ok(line) => content.push_str(line),
                 Err(_) => {
-                    is_guessed = true;
+                    guessed.extend_from_slice(line);
                     content.push_str(&WINDOWS_1252.decode_without_bom_handling(line).0);
                 }
             }
         }
     } else {
-        content.push_str(&encoding.decode_without_bom_handling(bytes).0);
+        let (decoded, is_malformed) = encoding.decode_without_bom_handling(bytes);
+        if is_malformed && !decoded.contains('\0') {
+            let valid = decoded.split('\u{fffd}').next().unwrap_or_default();
+            let line = valid.matches('\n').count() + 1;
+            return Err(format!("line {line}: the text is not {}", encoding.name()));
+        }
+        content.push_str(&decoded);
     }
     if content.contains('\0') {
         return Err("this is not a text file".to_owned());
@@ -43,6 +75,14 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Text, String> {
     let content = content.trim_end_matches('\u{1a}').replace("\r\n", "\n");
     Ok(Text {
         content: content.replace('\r', "\n"),
-        is_guessed,
+        is_guessed: !guessed.is_empty(),
+        is_doubtful: !guessed.is_empty() && !is_likely_western(&guessed),
     })
+}
+
+fn is_likely_western(bytes: &[u8]) -> bool {
+    let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
+    detector.feed(bytes, true);
+    let likely = detector.guess(None, Utf8Detection::Deny);
+    likely.decode_without_bom_handling(bytes).0 == WINDOWS_1252.decode_without_bom_handling(bytes).0
 }

@@ -9,11 +9,26 @@ use crate::new_address::{self, NewAddressError};
 
 /// Cell values that mean "no limit".
 const UNLIMITED: [&str; 6] = ["0", "-1", "none", "unlimited", "unbegrenzt", "∞"];
-const YES: [&str; 13] = [
-    "1", "y", "yes", "t", "true", "on", "x", "ja", "j", "wahr", "oui", "vrai", "1.0",
+const YES: [&str; 16] = [
+    "1",
+    "y",
+    "yes",
+    "t",
+    "true",
+    "on",
+    "x",
+    "ja",
+    "j",
+    "wahr",
+    "oui",
+    "vrai",
+    "sí",
+    "si",
+    "verdadero",
+    "1.0",
 ];
-const NO: [&str; 12] = [
-    "0", "n", "no", "f", "false", "off", "nein", "falsch", "non", "faux", "0.0", "-",
+const NO: [&str; 13] = [
+    "0", "n", "no", "f", "false", "off", "nein", "falsch", "non", "faux", "falso", "0.0", "-",
 ];
 const ENABLED: [&str; 3] = ["active", "enabled", "aktiv"];
 const DISABLED: [&str; 6] = [
@@ -65,6 +80,19 @@ pub(super) fn address(text: &str, domain: Option<&Domain>) -> Result<Address, St
     }
 }
 
+/// Splits a list of aliases or targets.
+pub(super) fn address_list(cell: &str) -> Result<Vec<&str>, String> {
+    // Each word of a display name or remark would become an address.
+    if cell.contains(['<', '(', '|']) || is_formula_error(cell) {
+        return Err("aliases and targets must be plain addresses, separated by commas".to_owned());
+    }
+    if ["-", "–", "—", "n/a"].contains(&cell.to_lowercase().as_str()) {
+        return Ok(Vec::new());
+    }
+    let items = cell.split(|c: char| c.is_whitespace() || matches!(c, ',' | ';'));
+    Ok(items.filter(|item| !item.is_empty()).collect())
+}
+
 /// Returns the SMTP addresses in a list such as `SMTP:a@x.org+smtp:b+c@x.org+SIP:a@x.org`.
 /// Microsoft's tools separate the items with `+`, `;`, `,` or spaces.
 pub(super) fn proxy_addresses(mut list: &str) -> Vec<&str> {
@@ -86,9 +114,11 @@ pub(super) fn proxy_addresses(mut list: &str) -> Vec<&str> {
     addresses
 }
 
-/// True for a spreadsheet's error value, such as `#N/A` or `#REF!`, in English or German.
+/// True for a spreadsheet's error value, such as `#N/A` or `#REF!`, in English, German,
+/// French or Spanish.
 pub(crate) fn is_formula_error(cell: &str) -> bool {
-    let names = "#N/A #REF! #VALUE! #NAME? #DIV/0! #NUM! #NULL! #NV #BEZUG! #WERT! #ZAHL!";
+    let names = "#N/A #REF! #VALUE! #NAME? #DIV/0! #NUM! #NULL! #NV #BEZUG! #WERT! #ZAHL! \
+                 #NOM? #VALEUR! #NOMBRE! #N/D #¡REF! #¡VALOR! #¿NOMBRE? #ERROR!";
     names.split(' ').any(|name| name == cell.trim())
 }
 

@@ -31,7 +31,7 @@ pub(super) fn run(
     selection.require()?;
     let report = context.ask_all(|client| async move {
         let mut report = Report::new(Some(action), selection, dry_run);
-        let users = selection.addresses(&client).await?;
+        let users = selection.addresses(&client, context.output).await?;
         let size_max = match action {
             MigrationAction::Cutover { .. } => MIGRATION_CUTOVER_MAX,
             _ => MIGRATION_BATCH_MAX,

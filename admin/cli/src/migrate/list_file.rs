@@ -6,166 +6,211 @@
 use std::{collections::HashMap, path::Path};
 
 use mailrook_admin_api::{MigrationAccount, MigrationExceptions, Secret};
+use mailrook_foreign_hashes::is_supported_scheme;
 use mailrook_types::Address;
 
 use crate::{
     CliError,
-    account_import::{self, text, values::is_formula_error},
+    account_import::{
+        self, csv_record,
+        header::{ADDRESS_NAMES, Column, Header, Names, SEPARATORS},
+        options::{CommentedRows, FormatOptions},
+        table::{COMMENT, Item, Record, Table},
+        text,
+        values::is_formula_error,
+    },
+    output::Output,
 };
-
-const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
 
 /// Maximum number of invalid lines that an error lists.
 const ERRORS_MAX: usize = 20;
 
-/// Accepted titles of each column, without case or punctuation; the preferred title is first.
-const ADDRESS_TITLES: &str = "address emailaddress email mailaddress primaryemail emailadresse \
-                              mail username user account mailbox userprincipalname adresse login";
-const LOGIN_TITLES: &str = "backendlogin oldlogin login";
-const PASSWORD_TITLES: &str = "backendpassword oldpassword password passwd pass passwort kennwort";
+const NAMES: Names = &[
+    (Column::Address, ADDRESS_NAMES),
+    (Column::BackendLogin, "backendlogin oldlogin login"),
+    (
+        Column::Password,
+        "backendpassword oldpassword password passwd pass pw passwort kennwort motdepasse contraseña",
+    ),
+];
 
-/// Positions of the columns.
-struct Columns {
-    address: usize,
-    login: Option<usize>,
-    password: Option<usize>,
-    /// Number of columns in the header row; `None` if there is no header row.
-    width: Option<usize>,
+/// Content of a file.
+#[derive(Debug, Default)]
+struct List {
+    accounts: Vec<MigrationAccount>,
+    /// Line numbers, each with a reason.
+    skipped: Vec<(usize, &'static str)>,
 }
 
 /// Reads an account list, which must not be empty. The path `-` means standard input.
-pub(super) fn read(path: &Path) -> Result<Vec<MigrationAccount>, CliError> {
+pub(super) fn read(
+    path: &Path,
+    options: &FormatOptions,
+    output: Output,
+) -> Result<Vec<MigrationAccount>, CliError> {
     let bytes = account_import::read(path).map_err(|error| error.to_string());
-    let accounts = bytes.and_then(|bytes| parse(&bytes));
-    accounts.map_err(|why| CliError::Refused(format!("{}: {why}", path.display())))
+    let list = bytes.and_then(|bytes| parse(&bytes, options));
+    let list = list.map_err(|why| CliError::Refused(format!("{}: {why}", path.display())))?;
+    for (line, reason) in list.skipped {
+        output.warn(&format!(
+            "{}: skipped line {line}: {reason}",
+            path.display()
+        ));
+    }
+    Ok(list.accounts)
 }
 
-fn parse(bytes: &[u8]) -> Result<Vec<MigrationAccount>, String> {
-    let text = text::decode(bytes)?.content;
-    let is_filler = |line: &str| {
-        let line = line.trim_matches(|c: char| c.is_whitespace() || SEPARATORS.contains(&c));
-        let first = line.split(SEPARATORS).next().unwrap_or_default();
-        let is_comment = line.starts_with('#') && !is_formula_error(first);
-        line.is_empty() || is_comment || line.starts_with("sep=")
-    };
-    let mut lines = (1..).zip(text.lines()).filter(|(_, line)| !is_filler(line));
-    // Titles may precede the header row, as for `account import`.
-    let mut leading = lines.clone().take_while(|(_, line)| !line.contains('@'));
-    let header_at = leading.position(|(_, line)| Columns::find(line).is_some());
-    let header_row = header_at.and_then(|at| lines.nth(at)).map(|(_, line)| line);
-    let header = header_row.and_then(Columns::find);
-    let columns = header.unwrap_or(Columns {
-        address: 0,
-        login: None,
-        password: Some(1),
-        width: None,
-    });
-    let (mut accounts, mut errors) = (Vec::<MigrationAccount>::new(), Vec::new());
-    let mut positions = HashMap::new();
-    for (number, line) in lines {
-        // An address has no separator, so the first one in the line is the right one.
-        let model = header_row.unwrap_or(line);
-        match cells(line, model).and_then(|cells| columns.account(&cells)) {
-            Ok(account) => match positions.get(&account.user.to_lowercase()) {
-                None => {
-                    positions.insert(account.user.to_lowercase(), accounts.len());
-                    accounts.push(account);
+fn parse(bytes: &[u8], options: &FormatOptions) -> Result<List, String> {
+    let text = text::decode_as(bytes, options.encoding)?;
+    let (mut list, mut errors, mut positions) = (List::default(), Vec::new(), HashMap::new());
+    for (number, row) in rows(&text.content, options, &mut list.skipped)? {
+        let added = row.and_then(|account| {
+            let login = account.login.as_deref().unwrap_or_default();
+            let password = account.password.as_ref().map_or("", Secret::reveal);
+            text.check_encoding(&format!("{}{login}", account.user), password)?;
+            let at: usize =
+                *(positions.entry(account.user.to_lowercase())).or_insert(list.accounts.len());
+            match list.accounts.get(at) {
+                None => list.accounts.push(account),
+                Some(first)
+                    if first.login == account.login && first.password == account.password =>
+                {
+                    list.skipped.push((number, "repeats an earlier line"));
                 }
-                Some(&at) => {
-                    let earlier: &MigrationAccount = &accounts[at];
-                    if (&earlier.login, &earlier.password) != (&account.login, &account.password) {
-                        errors.push(format!(
-                            "line {number}: the address is listed earlier with another login or password"
-                        ));
-                    }
+                Some(_) => {
+                    return Err(
+                        "the address is listed earlier with another login or password".to_owned(),
+                    );
                 }
-            },
-            Err(why) => errors.push(format!("line {number}: {why}")),
-        }
+            }
+            Ok(())
+        });
+        errors.extend(added.err().map(|why| format!("line {number}: {why}")));
     }
     if errors.len() > ERRORS_MAX {
         let more = errors.split_off(ERRORS_MAX).len();
         errors.push(format!("and {more} more lines"));
     }
-    match (errors.is_empty(), accounts.is_empty()) {
+    match (errors.is_empty(), list.accounts.is_empty()) {
         (false, _) => Err(format!("nothing was changed\n{}", errors.join("\n"))),
         (true, true) => Err("the file lists no account".to_owned()),
-        (true, false) => Ok(accounts),
+        (true, false) => Ok(list),
     }
 }
 
-/// Splits `line` into cells, using the first separator character that occurs in `model`.
-fn cells(line: &str, model: &str) -> Result<Vec<String>, &'static str> {
-    let separator = model.chars().find(|c| SEPARATORS.contains(c));
-    account_import::csv_record::read(line, separator.unwrap_or(','), true).map(|(cells, _)| cells)
+/// An account, or the reason why its row is invalid.
+type Parsed = Result<MigrationAccount, String>;
+
+/// Returns the rows with their line numbers, except those that it adds to `skipped`.
+fn rows(
+    text: &str,
+    options: &FormatOptions,
+    skipped: &mut Vec<(usize, &'static str)>,
+) -> Result<Vec<(usize, Parsed)>, String> {
+    let mut rows = Vec::new();
+    if let Some(header) = Header::find(text, NAMES, options, false)? {
+        let table = Table {
+            header: &header,
+            options,
+            has_domain: false,
+        };
+        table.read(text, |number, item| match item {
+            Item::Record(record) => rows.push((number, from_record(&record, options))),
+            Item::Skipped(reason) => skipped.push((number, reason)),
+            Item::Failed(reason) => rows.push((number, Err(reason))),
+        })?;
+        return Ok(rows);
+    }
+    for (number, line) in (1..).zip(text.lines()) {
+        let first = line.trim().split(SEPARATORS).next().unwrap_or_default();
+        let is_empty = line
+            .chars()
+            .all(|c| c.is_whitespace() || SEPARATORS.contains(&c));
+        match first.starts_with('#') && !is_formula_error(first) {
+            true if !line.contains('@') => {}
+            true if options.commented_rows != Some(CommentedRows::Read) => {
+                skipped.push((number, COMMENT))
+            }
+            _ if is_empty || first == "sep=" => {}
+            _ => rows.push((number, from_line(line, options))),
+        }
+    }
+    Ok(rows)
 }
 
-impl Columns {
-    /// Parses a header row; `None` if the line is not a header row.
-    fn find(line: &str) -> Option<Columns> {
-        let name = |title: &str| -> String {
-            let title = title.split(['(', '[']).next().unwrap_or_default();
-            let letters = title.chars().filter(|c| c.is_alphanumeric());
-            letters.flat_map(char::to_lowercase).collect()
-        };
-        let row = cells(line, line).ok()?;
-        let names: Vec<String> = row.iter().map(|title| name(title)).collect();
-        let position = |titles: &str| {
-            let mut titles = titles.split(' ');
-            titles.find_map(|title| names.iter().position(|name| name == title))
-        };
-        let address = position(ADDRESS_TITLES)?;
-        Some(Columns {
-            address,
-            login: position(LOGIN_TITLES).filter(|login| *login != address),
-            password: position(PASSWORD_TITLES),
-            width: Some(names.len()),
-        })
+fn from_record(record: &Record<'_>, options: &FormatOptions) -> Parsed {
+    let password = record.password(true)?;
+    let password = if password.trim().is_empty() {
+        ""
+    } else {
+        password
+    };
+    if password != password.trim() && options.dialect.is_none() {
+        return Err(
+            "the password begins or ends with a space; remove it, or specify --dialect csv"
+                .to_owned(),
+        );
     }
+    account(record.user(), record.get(Column::BackendLogin), password)
+}
 
-    fn account(&self, record: &[String]) -> Result<MigrationAccount, &'static str> {
-        let cell = |at: Option<usize>| {
-            let cell = record.get(at?)?.trim();
-            (!cell.is_empty()).then_some(cell)
-        };
-        let user = cell(Some(self.address)).and_then(|text| Address::parse(text).ok());
-        let user = user.ok_or("expected an address such as alice@example.org")?;
-        let mut excess = record.iter().skip(self.width.unwrap_or(2));
-        if excess.any(|cell| !cell.trim().is_empty()) {
-            return Err("too many cells; name the columns in a header row, such as \
-                 address,login,password, and quote a password that contains the separator");
-        }
-        let password = cell(self.password);
-        let is_address = |text: &str| Address::parse(text).is_ok_and(|it| it.domain == user.domain);
-        if self.width.is_none() && password.is_some_and(is_address) {
-            return Err("expected one address per line, or a header row such as address,login");
-        }
-        Ok(MigrationAccount {
-            login: cell(self.login).map(str::to_owned),
-            password: password.and_then(plaintext).map(Secret::new),
-            exceptions: MigrationExceptions::default(),
-            user,
-        })
+fn from_line(line: &str, options: &FormatOptions) -> Parsed {
+    // An address has no separator, so the first one in the line is the right one.
+    let separator = line.chars().find(|c| SEPARATORS.contains(c));
+    let (cells, _) = csv_record::read(line, separator.unwrap_or(','))?;
+    let password = match cells.get(1) {
+        Some(cell) if cell.is_quoted || options.dialect.is_some() => cell.text.as_str(),
+        Some(cell) => cell.trimmed(),
+        None => "",
+    };
+    let account = account(cells[0].trimmed(), None, password)?;
+    if cells.iter().skip(2).any(|cell| !cell.trimmed().is_empty()) {
+        return Err("too many cells; name the columns in a header row, such as \
+             address,login,password, and quote a password that contains the separator"
+            .to_owned());
     }
+    if Address::parse(password).is_ok_and(|other| other.domain.as_str().contains('.')) {
+        return Err(
+            "expected one address per line, or a header row such as address,password".to_owned(),
+        );
+    }
+    Ok(account)
+}
+
+fn account(user: &str, login: Option<&str>, password: &str) -> Parsed {
+    Ok(MigrationAccount {
+        user: Address::parse(user).map_err(|_| "expected an address such as alice@example.org")?,
+        login: login.map(str::to_owned),
+        password: plaintext(password)?.map(|text| Secret::new(text.to_owned())),
+        exceptions: MigrationExceptions::default(),
+    })
 }
 
 /// Returns the password unless it is a hash, so that the file for `account import` also works here.
-fn plaintext(cell: &str) -> Option<String> {
+fn plaintext(cell: &str) -> Result<Option<&str>, &'static str> {
     let is_scheme = |name: &str| {
         let is_allowed = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || "-.".contains(c);
         name.len() >= 3 && name.chars().all(is_allowed)
     };
     let is_crypt = cell.starts_with('$') && cell.matches('$').count() >= 3 && cell.len() > 26;
     match cell.strip_prefix('{').and_then(|rest| rest.split_once('}')) {
-        Some(("PLAIN" | "CLEAR" | "CLEARTEXT", password)) => Some(password.to_owned()),
-        Some((scheme, _)) if is_scheme(scheme) => None,
-        _ => (!is_crypt).then(|| cell.to_owned()),
+        Some(("PLAIN" | "CLEAR" | "CLEARTEXT", password)) => Ok(Some(password)),
+        Some((scheme, _)) if is_scheme(scheme) => match is_supported_scheme(scheme) {
+            true => Ok(None),
+            false => Err("the password may be a hash; remove it, or put {PLAIN} before it"),
+        },
+        _ => Ok((!is_crypt && !cell.is_empty()).then_some(cell)),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::account_import::generated::{self, Sheet};
+
+    fn accounts(bytes: &[u8]) -> Result<Vec<MigrationAccount>, String> {
+        parse(bytes, &FormatOptions::default()).map(|list| list.accounts)
+    }
 
     fn parsed(bytes: &[u8]) -> Vec<String> {
         let line = |account: MigrationAccount| {
@@ -173,7 +218,7 @@ mod tests {
             let password = account.password.as_ref().map_or("", Secret::reveal);
             format!("{}/{login}/{password}", account.user)
         };
-        parse(bytes).unwrap().into_iter().map(line).collect()
+        accounts(bytes).unwrap().into_iter().map(line).collect()
     }
 
     #[test]
@@ -196,7 +241,45 @@ mod tests {
     #[test]
     fn a_spreadsheets_error_value_is_not_a_comment() {
         let file = b"team;address\n#N/A;a@x.org\n# later;b@x.org\n";
-        assert_eq!(parsed(file), ["a@x.org//"]);
+        assert!(accounts(file).unwrap_err().contains("line 3"));
+        let options = FormatOptions {
+            commented_rows: Some(CommentedRows::Skip),
+            ..FormatOptions::default()
+        };
+        let list = parse(file, &options).unwrap();
+        assert_eq!((list.accounts.len(), list.skipped), (1, vec![(3, COMMENT)]));
+    }
+
+    #[test]
+    fn generated_lists_are_read_exactly_or_name_the_line() {
+        for seed in 0..generated::SEEDS {
+            let (people, sheet) = Sheet::of_people(seed);
+            let expected = people
+                .iter()
+                .map(|one| format!("{} {}", one.address, one.password));
+            let expected = Vec::from_iter(expected);
+            let shown = |account: &MigrationAccount| {
+                let password = account.password.as_ref().map_or("", Secret::reveal);
+                format!("{} {password}", account.user)
+            };
+            match accounts(&sheet.bytes) {
+                Ok(found) => assert_eq!(
+                    Vec::from_iter(found.iter().map(shown)),
+                    expected,
+                    "seed {seed}"
+                ),
+                Err(error) => {
+                    let is_named = |line: &usize| error.contains(&format!("line {line}:"));
+                    assert!(sheet.lines.iter().any(is_named), "seed {seed}: {error}");
+                }
+            }
+            let found = parse(&sheet.bytes, &sheet.options).unwrap().accounts;
+            assert_eq!(
+                Vec::from_iter(found.iter().map(shown)),
+                expected,
+                "seed {seed}"
+            );
+        }
     }
 
     #[test]
@@ -210,10 +293,10 @@ mod tests {
     #[test]
     fn every_bad_line_is_named_without_its_content() {
         let file = b"a@x.org,secret1\nalice secret2\nb@x.org,jo,secret3\nc@x.org, d@x.org\na@x.org,secret4\n";
-        let error = parse(file).unwrap_err();
+        let error = accounts(file).unwrap_err();
         let numbers: Vec<_> = error.lines().skip(1).map(|line| &line[..6]).collect();
         assert_eq!(numbers, ["line 2", "line 3", "line 4", "line 5"]);
         assert!(!error.contains("secret"), "{error}");
-        assert!(parse(b"address\n").unwrap_err().contains("no account"));
+        assert!(accounts(b"address\n").unwrap_err().contains("no account"));
     }
 }

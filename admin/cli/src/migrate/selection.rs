@@ -7,7 +7,7 @@ use mailrook_admin_api::{AdminClient, MigrationAccount, MigrationExceptions};
 use mailrook_types::{Address, Domain};
 
 use super::list_file;
-use crate::{CliError, moves::accounts_of};
+use crate::{CliError, account_import::options::FormatOptions, moves::accounts_of, output::Output};
 
 /// Accounts, given by address, by domain or in a file.
 #[derive(Debug, Args)]
@@ -22,6 +22,8 @@ pub struct Selection {
     /// login and password
     #[arg(long, value_name = "FILE", conflicts_with = "users")]
     file: Option<PathBuf>,
+    #[command(flatten)]
+    format: FormatOptions,
 }
 
 impl Selection {
@@ -44,9 +46,10 @@ impl Selection {
     pub(super) async fn accounts(
         &self,
         client: &AdminClient,
+        output: Output,
     ) -> Result<Vec<MigrationAccount>, CliError> {
         let mut users = match (&self.domain, &self.file) {
-            (_, Some(file)) => return list_file::read(file),
+            (_, Some(file)) => return list_file::read(file, &self.format, output),
             (Some(domain), None) => match accounts_of(client, domain).await? {
                 none if none.is_empty() => {
                     return Err(CliError::Refused(format!(
@@ -69,8 +72,12 @@ impl Selection {
     }
 
     /// Returns the addresses of the accounts.
-    pub(super) async fn addresses(&self, client: &AdminClient) -> Result<Vec<Address>, CliError> {
-        let accounts = self.accounts(client).await?;
+    pub(super) async fn addresses(
+        &self,
+        client: &AdminClient,
+        output: Output,
+    ) -> Result<Vec<Address>, CliError> {
+        let accounts = self.accounts(client, output).await?;
         Ok(accounts.into_iter().map(|account| account.user).collect())
     }
 }

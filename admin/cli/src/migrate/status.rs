@@ -21,7 +21,7 @@ pub(super) fn run(selection: &Selection, context: &Context) -> Result<(), CliErr
         if let Some(domain) = &selection.domain {
             migrations.retain(|migration| migration.user.domain == *domain);
         } else if !selection.is_empty() {
-            missing = selection.addresses(&client).await?;
+            missing = selection.addresses(&client, context.output).await?;
             migrations = fetch(&client, &missing).await?;
             missing.retain(|user| !migrations.iter().any(|found| found.user == *user));
             return Ok((migrations, rate, missing));
