@@ -13,6 +13,9 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 /// mistaken for those of a copied configuration.
 const SIBLING_FILES: [&str; 2] = ["aliases", "mailname"];
 
+/// Reason to refuse an address in which [`read_text`] has replaced bytes.
+pub(crate) const NOT_UTF8: &str = "an address is not UTF-8: convert the file with iconv";
+
 /// Configuration directory, which may be a copy from another machine.
 pub(crate) struct ConfigDir {
     dir: PathBuf,
@@ -69,7 +72,8 @@ pub(crate) fn read_text(path: &Path) -> Result<String, String> {
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(failed(&format!("more than {FILE_BYTES_MAX} bytes")));
     }
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    let text = String::from_utf8_lossy(&bytes);
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
 impl Setting {

@@ -214,7 +214,7 @@ impl Plan {
         self.site.left_out.extend(notes.cloned());
     }
 
-    /// Notes an entry that only concerns the old machine.
+    /// Notes an entry that has no effect, or only concerns the old machine.
     pub(crate) fn skip(&mut self, entry: &Setting, reason: &str) {
         self.note(entry, reason);
         self.site.skipped.extend(self.notes.last().cloned());

@@ -12,6 +12,9 @@ use crate::{
 
 const NOT_PUBLIC: &str = "has no address in a public domain";
 
+/// Customary values of an entry that declares a domain. Postfix ignores the value.
+const PLACEHOLDERS: &str = "anything whatever domain virtual dummy ignored placeholder ok yes x";
+
 /// Domains and tables that the aliases depend on.
 pub(super) struct HostedDomains {
     /// Names in `mydestination`, to which `alias_maps` applies.
@@ -66,11 +69,30 @@ fn virtual_table(main: &mut MainCf<'_>, class: &str, plan: &mut Plan) -> Vec<Set
         let is_declaration = is_default && entry.name.contains('.') && !entry.value.contains('@');
         let domain = Domain::parse(&entry.name).ok();
         let domain = domain.filter(|domain| is_declaration || known.contains(domain));
+        if let Some(domain) = &domain
+            && class == "virtual_alias"
+            && !known.contains(domain)
+            && !plan.has_domain(domain)
+            && may_name_user(entry)
+        {
+            let reason = "may be a domain or a user: set virtual_alias_domains in main.cf";
+            plan.leave_out(entry, reason);
+            return false;
+        }
         hosted.extend(domain.clone().filter(|_| is_default));
         domain.is_none()
     });
     hosted.iter().for_each(|domain| plan.add_domain(domain));
     entries
+}
+
+/// True if an entry's value may be a target rather than a placeholder.
+fn may_name_user(entry: &Setting) -> bool {
+    let mut placeholders = PLACEHOLDERS.split(' ').chain([entry.name.as_str()]);
+    entry.items().next().is_some_and(|word| {
+        word.starts_with(char::is_alphabetic)
+            && !placeholders.any(|one| one.eq_ignore_ascii_case(word))
+    })
 }
 
 /// Reads a list of domains. Returns all names in lowercase, and the public domains among them.
@@ -282,6 +304,16 @@ fn add_user_alias(
             [target] => plan.set(entry, "local.mail_to", target.to_string()),
             _ => plan.note(entry, "set local.mail_to to an alias for these targets"),
         }
+    }
+    let is_overridden = |address: &Address| {
+        let present = plan.site.aliases.get(address);
+        present.is_some_and(|present| !targets.iter().all(|target| present.contains(target)))
+    };
+    if !addresses.is_empty() && addresses.iter().all(is_overridden) {
+        return plan.skip(
+            entry,
+            "another entry in virtual_alias_maps takes precedence",
+        );
     }
     // If the user keeps a copy, the account forwards the mail for all of its addresses.
     let account = addresses.iter().find(|address| targets.contains(address));

@@ -4,7 +4,7 @@ use std::{collections::HashMap, path::Path};
 
 use crate::{
     Note,
-    config_dir::{ConfigDir, Setting, read_text},
+    config_dir::{ConfigDir, NOT_UTF8, Setting, read_text},
     plan::Plan,
 };
 
@@ -126,8 +126,25 @@ impl<'a> MainCf<'a> {
         for table in table_items(list) {
             entries.extend(self.table(list, table, plan));
         }
-        let mut seen = std::collections::HashSet::new();
-        entries.retain(|entry| seen.insert(entry.name.to_lowercase()));
+        let has_aliases = list.name.ends_with("alias_maps");
+        let mut firsts: HashMap<String, Setting> = HashMap::new();
+        entries.retain(|entry| {
+            if entry.name.contains(char::REPLACEMENT_CHARACTER) {
+                plan.leave_out(entry, NOT_UTF8);
+                return false;
+            }
+            let Some(first) = firsts.get(&entry.name.to_lowercase()) else {
+                firsts.insert(entry.name.to_lowercase(), entry.clone());
+                return true;
+            };
+            let reason = format!("Postfix uses only the earlier entry at {}", first.location);
+            match has_aliases {
+                true => plan.skip(entry, &reason),
+                false if first.value != entry.value => plan.note(entry, reason),
+                false => {}
+            }
+            false
+        });
         entries
     }
 

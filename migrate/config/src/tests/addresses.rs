@@ -1,6 +1,7 @@
 //! Aliases and send-as rights.
 
 use mailrook_types::Address;
+use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use super::*;
 
@@ -167,4 +168,75 @@ fn table_is_suspect_if_it_is_empty_or_newer_than_its_database() {
         suspects.dedup();
         assert_eq!(suspects.len(), count, "{text:?}");
     }
+}
+
+#[test]
+fn generated_maps_are_translated_exactly_or_name_the_line() {
+    for seed in 0..100 {
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut pick = |items: &[&'static str]| items[random.random_range(0..items.len())];
+        let (file, suffix, domain) = match seed < 50 {
+            true => ("virtual", "@a.test", "a.test"),
+            false => ("../aliases", ":", "mail.a.test"),
+        };
+        let mut text = pick(&["", "\u{feff}"]).to_owned();
+        let (mut expected, mut reported) = (Vec::<String>::new(), Vec::new());
+        for number in 0..6 {
+            text += pick(&["", "\n", "# Büro, \"old\n", "  # later\n"]);
+            let line = text.matches('\n').count() + 1;
+            let user = pick(&[
+                "info",
+                "Info",
+                "a.b",
+                "o'neil",
+                "jörg",
+                "x#1",
+                "j\u{fffd}rg",
+            ]);
+            let form = pick(&["%", "<%>", "\"Berg, A\" <%>", "% (Zoë, #2)"]);
+            let first = form.replace('%', &format!("t{number}@p.test"));
+            let (gap, comma) = (pick(&[" ", "\t", "\n  "]), pick(&[",", ", ", ",\n\t"]));
+            text += &format!("{user}{suffix}{gap}{first}{comma}u@p.test\n");
+            let key = format!("{}@{domain} ", user.to_lowercase());
+            match user.contains('\u{fffd}') || expected.iter().any(|one| one.starts_with(&key)) {
+                true => reported.push(line),
+                false => expected.push(format!("{key}t{number}@p.test u@p.test")),
+            }
+        }
+        let text = text.replace('\n', pick(&["\n", "\r\n"]));
+        let translation = translate_files(&[("main.cf", VIRTUAL), ("virtual", ""), (file, &text)]);
+        expected.sort();
+        assert_eq!(aliases(&translation), expected, "seed {seed}:\n{text}");
+        let line = |note: &Note| {
+            note.location
+                .rsplit(':')
+                .next()
+                .unwrap()
+                .parse::<usize>()
+                .unwrap()
+        };
+        let site = &translation.site;
+        let mut lines = Vec::from_iter(site.skipped.iter().chain(&site.left_out).map(line));
+        lines.sort_unstable();
+        assert_eq!(lines, reported, "seed {seed}:\n{text}");
+    }
+}
+
+#[test]
+fn ambiguous_and_overridden_entries_are_reported() {
+    let site = |setting: &str| {
+        let translation = translate_files(&[
+            ("main.cf", &format!("{VIRTUAL}{setting}")),
+            (
+                "virtual",
+                "ann.berg anna\nb.test anything\nnoc@mail.a.test x@p.test\n",
+            ),
+            ("../aliases", "noc: y@p.test\n"),
+        ]);
+        translation.site
+    };
+    assert_eq!(names(&site("").left_out), ["ann.berg"]);
+    let settled = site("virtual_alias_domains = b.test\n");
+    assert!(settled.left_out.is_empty(), "{settled:?}");
+    assert_eq!(names(&settled.skipped), ["noc"]);
 }
