@@ -19,3 +19,14 @@ export function csvFile(rows: (string | number | null | undefined)[][]): string 
 export function withoutFormulaGuard(cell: string): string {
   return cell.replace(GUARDED_START, "$1");
 }
+
+/** True if two stray quotes seem to have joined rows: without them, each line is a row with an address in `column`. */
+export function hidesRows(cells: string[], delimiter: string, column: number): boolean {
+  if (!cells.some((cell) => cell.includes("\n"))) return false;
+  const unquoted = cells.map((cell) => (cell.includes("\n") ? cell : cell.replaceAll(delimiter, " ")));
+  const rows = unquoted
+    .join(delimiter)
+    .split("\n")
+    .map((line) => line.split(delimiter));
+  return rows.filter((row) => row.length > 1 && row.length >= cells.length && row[column]?.includes("@")).length > 1;
+}

@@ -21,3 +21,17 @@ export function decodeText(bytes: Uint8Array, charset = "windows-1252"): string 
   }
   return new TextDecoder("windows-1252").decode(bytes);
 }
+
+export function isUtf8(bytes: Uint8Array): boolean {
+  try {
+    new TextDecoder("utf-8", { fatal: true }).decode(bytes);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+/** True if text that was read as Windows-1252 has runs of accented letters, or signs within a word. */
+export function looksMisdecoded(text: string): boolean {
+  return /[¡-ÿ]{4}|[\x80-\x9fƒˆ˜]|[a-zÀ-ÿ][‚„†‡‰”¡-©¯-³¶¸¹¼-¿][a-zÀ-ÿ]|‚.‚/i.test(text);
+}

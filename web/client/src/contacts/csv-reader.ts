@@ -1,6 +1,6 @@
 /** Converts the rows of a table to cards. Cells of unknown columns are kept in the note. */
 import Papa from "papaparse";
-import { withoutFormulaGuard } from "../csv.ts";
+import { hidesRows, withoutFormulaGuard } from "../csv.ts";
 import { addTo, type Card, componentsOf, type Entry, NAME_ORDER, parseDate, titleOf } from "./card.ts";
 import { ADDRESS_FIELDS, type Column, columnsOf, type Field } from "./csv-columns.ts";
 import {
@@ -47,16 +47,20 @@ export function readCsv(content: string): FileContent {
   const order = dateOrder(rows, columns);
   const entries: FileEntry[] = [];
   const otherColumns = new Set<string>();
+  const emailColumn = columns.findIndex(({ field }) => field === "email");
   let nextLine = 1;
   for (const [index, row] of rows.entries()) {
     const entry: FileEntry = { line: nextLine, card: {}, unread: [] };
     nextLine += (data[index] ?? []).join("").split("\n").length;
     const isHeading = columns.every(({ heading }, at) => heading === (row[at] ?? ""));
-    if (index <= headingRow || isHeading || row.every((value) => !value)) continue;
+    const isFull = row.length > 1 && row.filter(Boolean).length >= columns.length;
+    const isTitle = index <= headingRow && !isFull && !row.some((value) => /^\S+@\S+$/.test(value));
+    if (isTitle || isHeading || row.every((value) => !value)) continue;
     entries.push(entry);
     const cells = columns.flatMap((column, at) => (row[at] ? { ...column, value: row[at] } : []));
     const others = cells.filter(({ field, value }) => !field && !UNSET.test(value));
-    if (broken.has(index)) entry.fault = "quote";
+    if (index < headingRow) entry.fault = "headings";
+    else if (broken.has(index) || hidesRows(row, delimiter, emailColumn)) entry.fault = "quote";
     else if (row.slice(columns.length).some(Boolean)) entry.fault = "cells";
     else convertRow(entry, cells, order);
     if (!titleOf(entry.card)) entry.fault ??= "empty";
@@ -70,7 +74,7 @@ export function readCsv(content: string): FileContent {
 
 /** Spreadsheets write `="0171"` to keep a number as text. A space before a quote hides it from the parser. */
 function cleanCell(cell: string): string {
-  return withoutFormulaGuard(cell.trim().replace(/^=?"([^"]*)"$/, "$1"));
+  return withoutFormulaGuard(cell.replace(/^(?: *=| +)"([^"]*)" *$/, "$1").trim());
 }
 
 /** Finds the delimiter and the row that give the most known headings. */

@@ -3,6 +3,7 @@ import { foldText } from "../mail/addresses.ts";
 import {
   type Card,
   companyOf,
+  dateOf,
   emailsOf,
   isGroup,
   numberOf,
@@ -56,6 +57,18 @@ function factsOf(card: Card): string[] {
   return [...emailsOf(card).map((email) => email.toLowerCase()), ...others.map(essence)].filter(Boolean);
 }
 
+/** True if both cards have a birthday, job title, middle name or suffix, and it differs. */
+function contradict(one: Card, other: Card): boolean {
+  const traitsOf = (card: Card) => [
+    dateOf(card, "birth"),
+    essence(valuesOf(card.titles)[0]?.name ?? ""),
+    essence(partOf(card.name, "given2")),
+    essence(partOf(card.name, "credential")),
+  ];
+  const others = traitsOf(other);
+  return traitsOf(one).some((trait, at) => trait && others[at] && trait !== others[at]);
+}
+
 /** The details of which one is enough to take two cards with one uid for the same person. */
 function marksOf(card: Card): string[] {
   const numbers = valuesOf(card.phones).map((phone) => essence(numberOf(phone)));
@@ -74,13 +87,13 @@ async function derivedUid(content: unknown): Promise<string> {
 class KnownContacts {
   private readonly byUid = new Map<string, { uid: string; card: Card }>();
   /** By name, and by name with each fact, so that thousands of one name are not compared with each other. */
-  private readonly byKey = new Map<string, { uid: string; facts: string[] }[]>();
+  private readonly byKey = new Map<string, { uid: string; facts: string[]; card: Card }[]>();
 
   add(uid: string, card: Card): void {
     this.byUid.set(bareUid(uid), { uid, card });
     const facts = factsOf(card);
     for (const key of nameKeys(card).flatMap((name) => ["", ...facts].map((fact) => `${name} ${fact}`))) {
-      if (!this.byKey.get(key)?.push({ uid, facts })) this.byKey.set(key, [{ uid, facts }]);
+      if (!this.byKey.get(key)?.push({ uid, facts, card })) this.byKey.set(key, [{ uid, facts, card }]);
     }
   }
 
@@ -99,7 +112,11 @@ class KnownContacts {
   find(uid: string, card: Card): string | undefined {
     const facts = factsOf(card);
     const candidates = nameKeys(card).flatMap((name) => this.byKey.get(`${name} ${facts[0] ?? ""}`) ?? []);
-    return this.spelling(uid) ?? candidates.find((known) => facts.every((fact) => known.facts.includes(fact)))?.uid;
+    return (
+      this.spelling(uid) ??
+      candidates.find((known) => facts.every((fact) => known.facts.includes(fact)) && !contradict(card, known.card))
+        ?.uid
+    );
   }
 }
 

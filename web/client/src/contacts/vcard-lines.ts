@@ -17,6 +17,8 @@ export interface VCard {
   /** Lines that are no property. */
   strayLines: string[];
   isComplete: boolean;
+  /** True for properties outside BEGIN and END. */
+  lacksBegin?: boolean;
 }
 
 /** The name and parameters of a property. */
@@ -94,6 +96,13 @@ function parseProperty(binary: string): Property | null {
   return { name: name.toLowerCase(), group: group.toLowerCase(), parameters, value };
 }
 
+/** True if the property belongs to a card whose BEGIN is missing. A card has one VERSION (RFC 6350 §6.7.9). */
+function beginsCard({ name }: Property, open: VCard | undefined): boolean {
+  if (!open) return ["version", "fn", "n", "email", "tel"].includes(name);
+  const has = (wanted: RegExp) => open.properties.some((known) => wanted.test(known.name));
+  return name === "version" && has(/^version$/) && has(/^f?n$/);
+}
+
 /** `binary` has one character for each byte, because a fold may split a character. */
 export function parseVCards(binary: string): VCard[] {
   const cards: VCard[] = [];
@@ -110,10 +119,14 @@ export function parseVCards(binary: string): VCard[] {
     } else if (card && encoding === "marker") {
       card.isComplete = true;
       open.pop();
-    } else if (card) {
+    } else {
       const property = parseProperty(text);
-      if (property) card.properties.push(property);
-      else card.strayLines.push(fromBinary(text));
+      if (property && beginsCard(property, card)) {
+        const begun = { line, properties: [property], strayLines: [], isComplete: false, lacksBegin: true };
+        cards.push(begun);
+        open.splice(-1, 1, begun);
+      } else if (property) card?.properties.push(property);
+      else card?.strayLines.push(fromBinary(text));
     }
   }
   return cards;

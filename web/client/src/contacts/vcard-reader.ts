@@ -71,7 +71,8 @@ class Conversion {
       card.vCardProps.push([property.name, parameters, "unknown", value.replaceAll("\n", "\\n")]);
     }
     if (card.members) card.kind = "group";
-    if (!vCard.isComplete) entry.fault = "cutOff";
+    if (vCard.lacksBegin) entry.fault = "noStart";
+    else if (!vCard.isComplete) entry.fault = "cutOff";
     else if (!titleOf(card)) entry.fault = "empty";
     return entry;
   }

@@ -666,6 +666,9 @@ export const en = {
   "import.remarks": "Remarks: {count}",
   "import.empty": "It has no name, email address or phone number.",
   "import.cutOff": "It has no end.",
+  "import.noStart": "It has no beginning.",
+  "import.headings": "It comes before the headings.",
+  "import.encoding": "Its encoding is unknown. Save the file as UTF-8.",
   "import.quote": "It has a stray quotation mark. The next lines may be missing, too.",
   "import.cells": "It has more cells than headings.",
   // Keyboard

@@ -51,7 +51,7 @@ const WRAPPERS = [
 ];
 
 /** Small generator whose numbers depend on the seed alone (mulberry32). */
-function randomNumbers(seed: number): () => number {
+export function randomNumbers(seed: number): () => number {
   let state = seed;
   return () => {
     state = (state + 0x6d2b79f5) | 0;

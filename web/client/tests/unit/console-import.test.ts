@@ -71,5 +71,8 @@ test("a name that looks like a formula is exported as text, and imported unchang
 test("a row that begins with # and has an address is imported or reported", () => {
   const { rows } = readAccounts("team;address\n# note\n#N/A;a@x.org\n#Sales;b@x.org\n", "plaintext");
   const results = rows.map((row) => row.failure ?? row.address);
-  assert.deepEqual(results, ["a@x.org", "the row begins with #, which marks a comment"]);
+  assert.deepEqual(results, [
+    "a@x.org",
+    "the row begins with #, and may be commented out; correct it, or use the command line",
+  ]);
 });

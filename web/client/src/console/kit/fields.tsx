@@ -1,6 +1,6 @@
 /** Declarative form fields, for action dialogs and filters. */
 import { useId, useLayoutEffect, useState } from "preact/hooks";
-import { decodeText, withoutUtf16 } from "../../text-encoding.ts";
+import { decodeText, isUtf8, looksMisdecoded, withoutUtf16 } from "../../text-encoding.ts";
 import { parseCount, parseDuration, parseSize } from "./format.ts";
 import { reloadAll } from "./load.tsx";
 import { href, route } from "./router.ts";
@@ -92,8 +92,11 @@ interface FieldProps {
 async function readChosenFile(input: HTMLInputElement): Promise<string> {
   const file = input.files?.[0];
   const bytes = file && file.size <= FILE_BYTES_MAX ? await file.arrayBuffer().catch(() => undefined) : undefined;
-  const text = bytes ? decodeText(withoutUtf16(new Uint8Array(bytes))) : "";
+  const content = withoutUtf16(new Uint8Array(bytes ?? new ArrayBuffer(0)));
+  const text = decodeText(content);
   input.setCustomValidity(file && !text ? "The file is empty, unreadable, or larger than 10 MB." : "");
+  const line = isUtf8(content) ? 0 : text.split("\n").findIndex(looksMisdecoded) + 1;
+  if (line) input.setCustomValidity(`Line ${line} has an unknown encoding. Save the file as UTF-8.`);
   if (file) input.reportValidity();
   return text;
 }

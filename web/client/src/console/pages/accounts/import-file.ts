@@ -1,6 +1,6 @@
 /** Reads a table of accounts. No message quotes a cell, because in a damaged row any cell may hold a password. */
 import Papa from "papaparse";
-import { withoutFormulaGuard } from "../../../csv.ts";
+import { hidesRows, withoutFormulaGuard } from "../../../csv.ts";
 import type { ImportedAccount } from "../../api-types.ts";
 import { parseSize } from "../../kit/format.ts";
 import { newAddress } from "../parts/new-address.ts";
@@ -15,26 +15,28 @@ const DELIMITERS = [",", ";", "\t", "|"];
 /** Headings of each column, without case or punctuation, by preference. `mailrook account import` takes them too. */
 const HEADINGS = {
   address:
-    "address emailaddress email mailaddress primaryemail emailadresse mailadresse mail account username user login",
-  name: "displayname fullname realname anzeigename name",
-  given: "firstname givenname vorname",
+    "address emailaddress email mailaddress primaryemail emailadresse courriel correo mailadresse mail account username user login",
+  name: "displayname fullname realname anzeigename name nom",
+  given: "firstname givenname vorname prénom",
   surname: "lastname surname familyname nachname",
-  password: "password passwordhash passwd pass pw hash crypt passwort kennwort",
+  password: "password passwordhash passwd pass pw hash crypt passwort kennwort motdepasse contraseña",
   quota: "quota storagequota quotasize kontingent",
-  active: "active enabled status aktiv accountenabled",
+  active: "active enabled status aktiv accountenabled isactive actif activo",
   disabled: "disabled locked suspended gesperrt blockcredential",
+  networks: "allownets allowrealnets",
 };
 type Column = keyof typeof HEADINGS;
 
-const YES = /^(1|y|yes|t|true|on|x|j|ja|wahr|oui|vrai)$/;
-const NO = /^(0|n|no|f|false|off|nein|falsch|non|faux|-)$/;
+const YES = /^(1|y|yes|t|true|on|x|j|ja|wahr|oui|vrai|sí|si|verdadero)$/;
+const NO = /^(0|n|no|f|false|off|nein|falsch|non|faux|falso|-)$/;
 const ENABLED = /^(active|enabled|aktiv)$/;
 const DISABLED = /^(inactive|disabled|locked|suspended|inaktiv|gesperrt)$/;
 /** A locked hash begins with `!`. */
 const HASH = /^!*(\{[\w.-]+\}|\$[\w-]+\$.*\$)/;
 const HASH_HEADING = /hash|crypt/;
-/** A first cell that begins with `#`, and is not a spreadsheet's error value such as `#N/A` or `#REF!`. */
-const COMMENT = /^#(?!(N\/A|NV|[A-Z/0]+[!?])$)/;
+const FORMULA_ERROR =
+  /^#(N\/[AD]|NV|[¡¿]?(REF|VALUE|NAME|DIV\/0|NUM|NULL|BEZUG|WERT|ZAHL|NOM|VALEUR|NOMBRE|VALOR|ERROR)[!?])$/;
+const NULL = /^(NULL|\\N)$/;
 
 export interface ImportRow {
   /** Number of the row, as a spreadsheet shows it. */
@@ -43,6 +45,8 @@ export interface ImportRow {
   /** Absent if the row cannot be imported. */
   account?: ImportedAccount;
   failure?: string;
+  /** True if the account is disabled because it had `allow_nets`. */
+  isRestricted?: boolean;
 }
 
 export interface ImportFile {
@@ -73,18 +77,18 @@ export function readAccounts(content: string, passwords: "plaintext" | "hash"): 
   const firstRows = new Map<string, number>();
   const rows: ImportRow[] = [];
   for (const [index, cells] of data.entries()) {
-    const isComment = COMMENT.test(cells[0]?.trim() ?? "");
-    const isFiller = cells.every((cell) => (isComment ? !cell.includes("@") : !cell.trim()));
-    if (index <= header.index || isFiller) continue;
+    const hasAddress = cells.some((cell) => cell.includes("@"));
+    const filled = cells.filter((cell) => cell.trim()).length;
+    const isFiller = filled === 0 || (filled === 1 && !hasAddress && isComment(cells) && !broken.has(index));
+    const isTitle = index <= header.index && !cells.some((cell) => /^\S+@\S+$/.test(cell.trim()));
+    if (isTitle || isFiller) continue;
     if (rows.length === IMPORT_ROWS_MAX) throw new Error("The file has over 10,000 rows. Use the command line.");
     const row: ImportRow = { row: index + 1 };
     rows.push(row);
     try {
       if (broken.has(index)) throw new Error("a double quote is not closed, and may hide the following rows");
-      if (isComment) throw new Error("the row begins with #, which marks a comment");
-      if (cells.slice(header.titles.length).some((cell) => cell.trim())) {
-        throw new Error("the row has more cells than the header");
-      }
+      if (index < header.index) throw new Error("the row precedes the header row");
+      checkRow(header, cells);
       const cellOf = cellReader(header, cells);
       row.address = readAddress(cellOf("address")?.trim() ?? "");
       const first = firstRows.get(row.address.toLowerCase());
@@ -97,6 +101,7 @@ export function readAccounts(content: string, passwords: "plaintext" | "hash"): 
         quota_bytes: readQuota(cellOf("quota")?.trim() ?? "", titleOf("quota")),
         disabled: isDisabled(cellOf("active"), false) || isDisabled(cellOf("disabled"), true),
       };
+      if (cellOf("networks")?.trim()) [row.isRestricted, row.account.disabled] = [true, true];
     } catch (error) {
       row.failure = (error as Error).message;
     }
@@ -107,9 +112,36 @@ export function readAccounts(content: string, passwords: "plaintext" | "hash"): 
   return { rows, ignored: ignored.map((title) => title.trim()) };
 }
 
+function isComment([first = ""]: string[]): boolean {
+  return first.trim().startsWith("#") && !FORMULA_ERROR.test(first.trim());
+}
+
+/** Throws if the row has more than one plausible reading. */
+function checkRow({ titles, columns, delimiter }: Header, cells: string[]): void {
+  const doubt = (text: string) => new Error(`${text}; correct it, or use the command line`);
+  const at = (column: Column) => columns.get(column) ?? -1;
+  const password = cells[at("password")]?.trim() ?? "";
+  if (isComment(cells) && at("password") !== 0) throw doubt("the row begins with #, and may be commented out");
+  if (cells.slice(titles.length).some((cell) => cell.trim())) throw new Error("the row has more cells than the header");
+  if (cells.length > 1 && Math.max(at("password"), at("disabled")) >= cells.length)
+    throw doubt("the row has fewer cells than the header");
+  if (hidesRows(cells, delimiter, at("address")) || password.includes("\n"))
+    throw doubt("a double quote seems to hide other rows");
+  if (NULL.test(password) || FORMULA_ERROR.test(password)) throw doubt("the password may stand for a missing value");
+  for (const [other, heading] of titles.map(headingOf).entries()) {
+    const value = cells[other]?.trim().toLowerCase();
+    for (const [column, chosen] of columns) {
+      if (!value || !HEADINGS[column].split(" ").includes(heading)) continue;
+      const competes = heading === headingOf(titles[chosen] ?? "") || (column === "address" && value.includes("@"));
+      if (competes && value !== cells[chosen]?.trim().toLowerCase())
+        throw doubt(`columns ${chosen + 1} and ${other + 1} disagree`);
+    }
+  }
+}
+
 /** Reduces `E-Mail [required]` to `email`, and `Quota (GB)` and `quota_gb` to `quota`. */
 function headingOf(title: string): string {
-  const letters = title.toLowerCase().replace(/[([].*|[^a-z]/gs, "");
+  const letters = title.toLowerCase().replace(/[([].*|\P{L}/gsu, "");
   return letters.replace(/^quota(in)?([kmgt]i?b|bytes)$/, "quota");
 }
 
@@ -141,14 +173,13 @@ function findHeader(text: string): Header {
 type CellOf = (column: Column) => string | undefined;
 
 function cellReader({ titles, columns }: Header, cells: string[]): CellOf {
-  // In `address, password`, the space is not part of the password.
-  const isPadded = titles.some((title) => title !== title.trim());
   return (column) => {
     const at = columns.get(column);
     if (at === undefined) return undefined;
     const cell = cells[at] ?? "";
-    if (/^(NULL|\\N)$/.test(cell.trim())) return "";
-    return isPadded ? cell.trim() : cell;
+    if (NULL.test(cell.trim())) return "";
+    // In `address, password`, the space is not part of the password.
+    return titles[at] === titles[at]?.trim() ? cell : cell.trim();
   };
 }
 

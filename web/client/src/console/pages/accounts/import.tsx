@@ -94,11 +94,11 @@ async function importRows(rows: ImportRow[], dry_run: boolean): Promise<ReportRo
   return report;
 }
 
-function details({ account, notes, result }: ReportRow): string {
+function details({ account, notes, result, isRestricted }: ReportRow): string {
   const values = account && [
     result === "added" && !account.password && "no password",
     account.quota_bytes && `quota ${formatSize(account.quota_bytes)}`,
-    account.disabled && "disabled",
+    account.disabled && (isRestricted ? "disabled, because logins cannot be restricted to allow_nets" : "disabled"),
   ];
   return [...notes, ...(values ?? [])].filter(Boolean).join("; ");
 }
