@@ -7,10 +7,11 @@ use std::ffi::OsString;
 use std::fs;
 use std::io;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use mailrook_tests::harness::wait_until;
 use mailrook_tests::peer::run_command;
 use tempfile::TempDir;
 
@@ -20,6 +21,7 @@ use super::system::System;
 const SETTLE: Duration = Duration::from_secs(3);
 /// Minimum time over which the idle rate is measured: several periods of the frequent timers.
 const IDLE_WINDOW: Duration = Duration::from_secs(4);
+const START_TIMEOUT: Duration = Duration::from_secs(300);
 /// Name of callgrind's output; dumps append their number, from 1.
 const DUMP: &str = "callgrind.out";
 
@@ -28,6 +30,8 @@ pub(crate) struct Callgrind {
     pid: u32,
     /// Holds the dumps and vgdb's pipes.
     folder: TempDir,
+    /// The server, unless the harness has started it.
+    server: Option<Child>,
 }
 
 /// Instruction count of a load.
@@ -60,29 +64,48 @@ impl Callgrind {
     /// speed.
     pub(crate) fn restart(system: &mut System) -> io::Result<Self> {
         let folder = tempfile::tempdir()?;
-        let wrapper = [
-            "valgrind".into(),
-            "--quiet".into(),
-            "--tool=callgrind".into(),
-            "--instr-atstart=no".into(),
-            // Threads run one at a time, and a busy one must not starve the timers.
-            "--fair-sched=yes".into(),
-            // In basic blocks: few enough that an idle server's timers reach the next poll.
-            "--vgdb-poll=500".into(),
-            path_option("--vgdb-prefix=", &folder.path().join("vgdb")),
-            path_option("--callgrind-out-file=", &folder.path().join(DUMP)),
-        ];
         let node = system.node()?;
         node.stop()?;
-        node.restart_under(&wrapper)?;
+        node.restart_under(&wrapper(folder.path()))?;
         let pid = node.info().nodes[0].pid;
-        Ok(Self { pid, folder })
+        Ok(Self {
+            pid,
+            folder,
+            server: None,
+        })
+    }
+
+    /// Like [`Callgrind::restart`], for a server that was restarted with further settings, which
+    /// `mailrook dev` would discard. It runs until this value is dropped.
+    pub(crate) fn restart_configured(system: &mut System) -> io::Result<Self> {
+        let (folder, node) = (tempfile::tempdir()?, system.node()?);
+        let binary = fs::read_link(format!("/proc/{}/exe", node.info().nodes[0].pid))?;
+        node.kill_node(0)?;
+        let [program, options @ ..] = wrapper(folder.path());
+        let server = Command::new(program)
+            .args(options)
+            .arg(binary)
+            .args(["serve", "--keep-root", "--end-with-stdin", "--config"])
+            .arg(&node.info().config[0])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(fs::File::options().append(true).open(node.log())?)
+            .spawn()?;
+        let callgrind = Self {
+            pid: server.id(),
+            folder,
+            server: Some(server),
+        };
+        wait_until(START_TIMEOUT, "the server under valgrind", || {
+            node.is_ready(0)
+        })?;
+        Ok(callgrind)
     }
 
     /// Counts `steps` calls of `step` after a warm-up, and writes their profile. `step` takes a
     /// serial number, and returns the number of operations that it ran.
     pub(crate) fn count(
-        self,
+        &self,
         steps: usize,
         profile: &Path,
         mut step: impl FnMut(usize) -> io::Result<usize>,
@@ -141,6 +164,15 @@ impl Callgrind {
     }
 }
 
+impl Drop for Callgrind {
+    fn drop(&mut self) {
+        if let Some(server) = &mut self.server {
+            let _ = server.kill();
+            let _ = server.wait();
+        }
+    }
+}
+
 impl Count {
     fn new(load: Window, idle: Window, operations: usize) -> io::Result<Self> {
         let total = load.instructions as f64;
@@ -155,6 +187,22 @@ impl Count {
             idle_share: background / total,
         })
     }
+}
+
+/// Command line of valgrind, with its files in `folder`.
+fn wrapper(folder: &Path) -> [OsString; 8] {
+    [
+        "valgrind".into(),
+        "--quiet".into(),
+        "--tool=callgrind".into(),
+        "--instr-atstart=no".into(),
+        // Threads run one at a time, and a busy one must not starve the timers.
+        "--fair-sched=yes".into(),
+        // In basic blocks: few enough that an idle server's timers reach the next poll.
+        "--vgdb-poll=500".into(),
+        path_option("--vgdb-prefix=", &folder.join("vgdb")),
+        path_option("--callgrind-out-file=", &folder.join(DUMP)),
+    ]
 }
 
 fn path_option(name: &str, path: &Path) -> OsString {

@@ -12,7 +12,8 @@
 //! grow, `backup` what backups and restores cost, `migration` moving in from Dovecot, `jmap`
 //! JMAP beside Cyrus, and `ldap` syncs and logins with slapd. `instructions` counts the server's
 //! instructions per operation, which do not depend on the machine's load. `calibration` compares
-//! the generated mail with real mail. `overload` measures quiet users beside heavy loads.
+//! the generated mail with real mail. `overload` measures quiet users beside heavy loads, and
+//! `spam` the accuracy of the spam filter.
 //!
 //! *Architecture Invariant:* no crate depends on this one, and it shares no code with the crates that
 //! it measures. Tools that tests also need belong in `mailrook-tests`.
@@ -26,6 +27,7 @@ mod come_back;
 mod delivery_rates;
 mod fail_over;
 mod growth;
+mod header;
 mod instructions;
 mod jmap;
 mod latency;
@@ -40,13 +42,16 @@ mod overload;
 mod proxy;
 mod sample;
 mod scrub;
+mod senders;
 mod size;
+mod spam;
 mod storage;
 mod stored_mail;
 mod survive;
 mod system;
 mod table;
 mod trace;
+mod training;
 mod xapian;
 
 use std::fs;
@@ -77,6 +82,7 @@ pub use proxy::{
 pub use sample::{Better, Meter, Metric, Reading, Sample, median};
 pub use scrub::measure_scrub;
 pub use size::{SIZE_PARTS, SizeOptions, measure_size};
+pub use spam::measure_spam;
 pub use stored_mail::{measure_garbage_collection, measure_start_up};
 pub use survive::{Blow, Stalls, Work, measure_survival, survival_table};
 pub use system::{Kind, System};

@@ -187,7 +187,8 @@ fn smtp(
     ])
 }
 
-fn await_messages(reader: &mut Imap, expected: u64) -> io::Result<()> {
+/// Waits until INBOX has so many messages.
+pub(super) fn await_messages(reader: &mut Imap, expected: u64) -> io::Result<()> {
     let begin = Instant::now();
     loop {
         let there = reader
@@ -283,6 +284,20 @@ pub(super) fn count_lmtp_4k(system: &mut System, quick: bool, profile: &Path) ->
     callgrind.count(amount(800, quick), profile, |serial| {
         templates.fill(serial, &mut text);
         deliver(&mut lmtp, &system.account(serial).user, &text)?;
+        Ok(1)
+    })
+}
+
+/// Implements [`super::CountedLoad::count`]. The client is trusted, so its mail is not filtered.
+pub(super) fn count_smtp_4k(system: &mut System, quick: bool, profile: &Path) -> io::Result<Count> {
+    let callgrind = Callgrind::restart(system)?;
+    let templates = Templates::new(COUNT_SEED, 4096);
+    let mut smtp = Smtp::connect(system.ports().smtp)?;
+    let mut text = Vec::new();
+    callgrind.count(amount(400, quick), profile, |serial| {
+        templates.fill(serial, &mut text);
+        let user = &system.account(serial).user;
+        smtp.send_stuffed("sender@client.example", &[user], &text)?;
         Ok(1)
     })
 }

@@ -4,6 +4,7 @@ mod append;
 mod bodies;
 mod delivery;
 mod disk;
+mod filtered;
 mod first_sync;
 mod idle;
 mod listing;
@@ -377,7 +378,7 @@ pub const ALL: &[Load] = &[
 
 /// A load whose instructions are counted.
 pub(super) struct CountedLoad {
-    /// Name for `--only`: that of the timed load with the same operations.
+    /// Name for `--only`: that of the timed load with the same operations, if there is one.
     pub name: &'static str,
     /// Unit of work.
     pub operation: &'static str,
@@ -414,6 +415,21 @@ pub(super) const COUNTED: &[CountedLoad] = &[
         name: "lmtp-real",
         operation: "message",
         count: sustained::count,
+    },
+    CountedLoad {
+        name: "smtp-4k",
+        operation: "message",
+        count: delivery::count_smtp_4k,
+    },
+    CountedLoad {
+        name: "smtp-filter",
+        operation: "message",
+        count: filtered::count_real,
+    },
+    CountedLoad {
+        name: "smtp-filter-text",
+        operation: "message",
+        count: filtered::count_text,
     },
 ];
 

@@ -1,0 +1,50 @@
+//! Training of spam filters from files.
+
+use std::fs;
+use std::io;
+use std::thread;
+use std::time::Duration;
+
+use mailrook_tests::harness::Node;
+use tempfile::TempDir;
+
+/// Longer than the server takes to apply a batch of verdicts, and to load the new model.
+const SETTLE: Duration = Duration::from_secs(6);
+/// Two minutes.
+const SETTLE_ROUNDS_MAX: usize = 20;
+
+/// Writes each message to a file in a new folder.
+pub(crate) fn message_files(texts: impl Iterator<Item = impl AsRef<[u8]>>) -> io::Result<TempDir> {
+    let folder = tempfile::Builder::new()
+        .prefix("mailrook-bench-")
+        .tempdir()?;
+    for (number, text) in texts.enumerate() {
+        fs::write(folder.path().join(format!("{number:05}.eml")), text)?;
+    }
+    Ok(folder)
+}
+
+/// Runs `bayes train` with these options.
+pub(crate) fn train(node: &Node, options: &[&str], files: &TempDir) -> io::Result<()> {
+    let path = files.path().to_string_lossy();
+    let output = node.command(&[&["bayes", "train", &path], options].concat())?;
+    match output.status.success() {
+        true => Ok(()),
+        false => Err(io::Error::other(format!("bayes train: {output:?}"))),
+    }
+}
+
+/// Waits until the site-wide model stops growing, and describes its size.
+pub(crate) fn await_training(node: &Node) -> io::Result<String> {
+    let mut last = String::new();
+    for _ in 0..SETTLE_ROUNDS_MAX {
+        let stats = node.json_at(0, &["bayes", "stats"])?;
+        let size = format!("{} spam and {} ham", stats["spam"], stats["ham"]);
+        if size == last {
+            return Ok(size);
+        }
+        last = size;
+        thread::sleep(SETTLE);
+    }
+    Err(io::Error::other(format!("training does not end: {last}")))
+}
