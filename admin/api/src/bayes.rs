@@ -1,4 +1,4 @@
-//! Training of the spam classifier. The server receives only tokens, never the messages.
+//! Training of the spam classifier.
 
 use mailrook_types::BlobHash;
 use serde::{Deserialize, Serialize};
@@ -29,6 +29,9 @@ pub struct BayesStatistics {
     pub tokens: usize,
     /// Memory that the training data uses on a front end.
     pub memory_bytes: usize,
+    /// True if the account's mail is classified, or without an account, everybody's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub active: Option<bool>,
 }
 
 /// Classification of a message.

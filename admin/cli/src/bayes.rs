@@ -152,8 +152,14 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
 }
 
 fn say_known(known: &BayesStatistics) -> String {
+    let state = match known.active {
+        Some(false) => {
+            "\nThis model is not in use yet; `mailrook doctor` says what the filter needs."
+        }
+        Some(true) | None => "",
+    };
     format!(
-        "Trained on {} spam and {} ham messages: {} tokens, {} in memory.",
+        "Trained on {} spam and {} ham messages: {} tokens, {} in memory.{state}",
         known.junk,
         known.good,
         known.tokens,

@@ -123,6 +123,7 @@ pub async fn examine_host(
     let certificate = certificate::judge(site, Timestamp::now());
     let training = running.and_then(|running| running.training);
     let mut filter = spam_filter::judge(&site.hostname, site.spam_filter.as_ref(), training);
+    filter.extend_from_slice(&site.hook_findings);
     filter.extend_from_slice(&site.client_findings);
     let (own, out, names, ordered, lists) = futures::join!(
         own,

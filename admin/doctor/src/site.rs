@@ -57,6 +57,8 @@ pub struct SiteFacts {
     pub clients: Vec<SmtpClientConfig>,
     /// Findings on the configured SMTP clients.
     pub client_findings: Vec<Finding>,
+    /// Findings on the configured hooks.
+    pub hook_findings: Vec<Finding>,
     /// DNS resolver.
     pub dns: Arc<dyn Resolve>,
     /// Fetcher of MTA-STS policies.
@@ -186,6 +188,7 @@ impl SiteFacts {
             spam_filter: spam_filter::in_use(config),
             clients: config.smtp_client.clone(),
             client_findings: smtp_clients::judge(config),
+            hook_findings: spam_filter::judge_hooks(config),
             hostname,
             chain,
             is_chain_unknown: false,

@@ -3,7 +3,7 @@
 //! Every new site starts without training and without DNS lists, so both findings are only advice.
 
 use mailrook_admin_api::{Finding, Severity};
-use mailrook_config::{Config, SpamFilterConfig};
+use mailrook_config::{Config, HookProtocolConfig, SpamFilterConfig};
 use mailrook_types::{Domain, NodeRole};
 
 use super::findings_builder::FindingsBuilder;
@@ -17,6 +17,8 @@ pub struct BayesTraining {
     pub ham: u32,
     /// Number of each from which the model is used.
     pub required: u32,
+    /// True if the model classifies mail.
+    pub is_active: bool,
 }
 
 /// Returns the settings of the built-in filter, if this node runs it.
@@ -57,6 +59,25 @@ pub(super) fn judge(
     notes.into_findings()
 }
 
+/// Finds the rspamd hooks that users' reports do not reach.
+pub(super) fn judge_hooks(config: &Config) -> Vec<Finding> {
+    let mut notes = FindingsBuilder::new("filter", &config.hostname);
+    for hook in &config.hook {
+        if hook.kind == HookProtocolConfig::Rspamd && hook.controller.is_none() {
+            notes.add(
+                Severity::Advice,
+                format!(
+                    "The rspamd filter {} does not learn from users' reports.",
+                    hook.name
+                ),
+                "Add the address of rspamd's controller to its `[[hook]]` on every node, for \
+                 example `controller = \"127.0.0.1:11334\"`, and restart the node.",
+            );
+        }
+    }
+    notes.into_findings()
+}
+
 fn judge_training(notes: &mut FindingsBuilder, training: BayesTraining) {
     let (spam, ham, required) = (training.spam, training.ham, training.required);
     let counts = format!("{spam} spam and {ham} ham messages");
@@ -69,6 +90,17 @@ fn judge_training(notes: &mut FindingsBuilder, training: BayesTraining) {
         .filter(|(count, _)| *count < required)
         .map(|(_, arguments)| format!("`mailrook bayes train {arguments}`"))
         .collect();
+    if commands.is_empty() && !training.is_active {
+        return notes.add(
+            Severity::Advice,
+            format!(
+                "The site-wide Bayesian filter is not in use: its {counts} come mostly from one \
+                 user, or from Mailrook 0.3.0 or earlier. Personal models still apply."
+            ),
+            "Wait for other users' reports, or run `mailrook bayes train --spam ADDRESS/Junk` and \
+             `mailrook bayes train --ham ADDRESS/Archive`.",
+        );
+    }
     if commands.is_empty() {
         return notes.good(format!("The Bayesian filter is trained on {counts}."));
     }
@@ -92,7 +124,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns the advice for a filter with one list that scores `points`.
+    /// Returns the advice for a filter with one list that scores `points`. Only a balanced model
+    /// is active.
     fn advice(spam: u32, ham: u32, points: Option<i32>) -> String {
         let list = points.map(|points| DnsListConfig {
             zone: DnsName::parse("list.example.test").unwrap(),
@@ -109,6 +142,7 @@ mod tests {
             spam,
             ham,
             required: 200,
+            is_active: spam == ham,
         };
         let hostname = Domain::parse("mail.example.test").unwrap();
         assert!(judge(&hostname, None, Some(training)).is_empty());
@@ -125,6 +159,7 @@ mod tests {
         let only_spam = advice(900, 199, Some(30));
         assert!(!only_spam.contains("train --spam") && only_spam.contains("train --ham"));
         assert_eq!(advice(200, 200, Some(30)), "[]");
+        assert!(advice(300, 200, Some(30)).contains("mostly from one user"));
     }
 
     #[test]

@@ -57,12 +57,15 @@ impl RequestHandler {
                 })
             }
             AdminRequest::BayesStats { user } => {
-                let stats = self.bayes.stats(self.account_of(user).await?).await?;
+                let account = self.account_of(user).await?;
+                let active = Some(self.bayes.is_active(account).await?);
+                let stats = self.bayes.stats(account).await?;
                 Ok(AdminReply::BayesKnown(BayesStatistics {
                     junk: stats.junk,
                     good: stats.good,
                     tokens: stats.tokens,
                     memory_bytes: stats.memory,
+                    active,
                 }))
             }
             AdminRequest::BayesScore { user, tokens } => self.score(user, &tokens).await,

@@ -83,6 +83,7 @@ impl RequestHandler {
                     Some(_) if has_directory => self.bayes.stats(None).await.ok(),
                     _ => None,
                 };
+                let is_active = model.is_some() && self.bayes.is_active(None).await.unwrap_or(true);
                 let running = RunningServerFacts {
                     status: &status,
                     listeners: examined.listeners,
@@ -92,6 +93,7 @@ impl RequestHandler {
                         spam: model.junk,
                         ham: model.good,
                         required: mailrook_bayes::MESSAGES_MIN.unsigned_abs(),
+                        is_active,
                     }),
                 };
                 let mut findings =

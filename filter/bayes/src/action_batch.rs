@@ -11,10 +11,11 @@ use mailrook_store_api::StoreError;
 use mailrook_types::{AccountId, BlobHash, TrainingLabel};
 
 use crate::{
-    MessageVerdict, VerdictSource,
+    TrainingVerdict, VerdictSource,
     action_queue::{ActionKind, QueuedAction},
     dispatch::{RETRY_DELAYS, RecordedVerdict, retry},
     mailbox_role::{MailboxRole, MailboxRoles, read_roles},
+    reuploads,
     stored_message::{Location, StoredMessage, find_messages},
     trainer::TrainerState,
     user_action::Intent,
@@ -67,7 +68,7 @@ impl ActionBatch<'_> {
         let plan = retry(RETRY_DELAYS, || self.plan()).await?;
         for round in &plan.rounds {
             let verdicts = retry(RETRY_DELAYS, || self.read(round)).await?;
-            let samples = Vec::from_iter(verdicts.iter().map(MessageVerdict::to_sample));
+            let samples = Vec::from_iter(verdicts.iter().map(TrainingVerdict::to_sample));
             model.publish(Some(account), verdicts, RETRY_DELAYS).await?;
             retry(RETRY_DELAYS, || model.learn_from_user(account, &samples)).await?;
         }
@@ -81,7 +82,9 @@ impl ActionBatch<'_> {
         const JUNK: Option<TrainingLabel> = Some(TrainingLabel::Junk);
         let (model, account) = (&self.state.model, self.account);
         let intents = self.intents().await?;
-        let found = self.find(intents).await?;
+        let mut found = self.find(intents).await?;
+        let messages = Vec::from_iter(found.iter_mut().map(|(_, _, message)| message));
+        reuploads::identify(&*model.shared, account, messages).await?;
         let hashes = Vec::from_iter(found.iter().map(|(_, _, message)| message.hash));
         let records = model.recorded_verdicts(Some(account), &hashes).await?;
         let mut planned = HashMap::<BlobHash, RecordedVerdict>::new();
@@ -100,12 +103,13 @@ impl ActionBatch<'_> {
                 Intent::Report => JUNK,
                 Intent::Rescue => Some(TrainingLabel::Good),
                 Intent::Dispute if was_spam => Some(TrainingLabel::Good),
+                Intent::Reupload if previous == JUNK => Some(TrainingLabel::Good),
                 Intent::Withdraw if previous == JUNK => None,
                 Intent::Keep if record.is_none() && !message.is_flagged_as_spam() => {
                     plan.kept.insert(hash, location);
                     continue;
                 }
-                Intent::Dispute | Intent::Withdraw | Intent::Keep => continue,
+                Intent::Dispute | Intent::Withdraw | Intent::Reupload | Intent::Keep => continue,
             };
             // The model may have been reset since the previous verdict.
             let is_repeat = previous == label
@@ -116,6 +120,8 @@ impl ActionBatch<'_> {
                 plan.add_verdict(message, label);
             }
         }
+        let judged = Vec::from_iter(plan.rounds.iter().flatten().map(|(message, _)| message));
+        reuploads::remember(&*model.shared, account, judged).await?;
         Ok(plan)
     }
 
@@ -128,6 +134,15 @@ impl ActionBatch<'_> {
         let has_guesses = intents.iter().any(|(intent, _)| *intent == Intent::Keep);
         if has_guesses && !self.state.model.wants_guesses(self.account).await {
             intents.retain(|(intent, _)| *intent != Intent::Keep);
+        }
+        let may_skip_uploads = intents
+            .iter()
+            .any(|(intent, _)| *intent == Intent::Reupload)
+            && intents.iter().all(|(intent, _)| *intent != Intent::Report);
+        if may_skip_uploads
+            && !reuploads::has_verdicts(&*self.state.model.shared, self.account).await?
+        {
+            intents.retain(|(intent, _)| *intent != Intent::Reupload);
         }
         Ok(intents)
     }
@@ -191,7 +206,7 @@ impl ActionBatch<'_> {
         moves
     }
 
-    async fn read(&self, round: &Round) -> Result<Vec<MessageVerdict>, StoreError> {
+    async fn read(&self, round: &Round) -> Result<Vec<TrainingVerdict>, StoreError> {
         let (store, mut verdicts) = (&*self.state.store, Vec::new());
         for some in round.chunks(CONCURRENT_READS) {
             let mut reads = Vec::new();
@@ -208,6 +223,7 @@ impl ActionBatch<'_> {
 fn intent_of(action: &QueuedAction, roles: &MailboxRoles) -> Option<Intent> {
     let role = *roles.get(&action.location.0)?;
     match action.kind {
+        ActionKind::Appended if role == MailboxRole::Ordinary => Some(Intent::Reupload),
         ActionKind::Appended => (role == MailboxRole::Junk).then_some(Intent::Report),
         ActionKind::Marked(intent) => intent.in_mailbox(role),
         ActionKind::Copied { from, is_bulk } => {

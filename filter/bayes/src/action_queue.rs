@@ -3,7 +3,7 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use mailrook_types::AccountId;
+use mailrook_types::{AccountId, MailboxId};
 
 use crate::{stored_message::Location, user_action::Intent};
 
@@ -51,6 +51,8 @@ pub(crate) struct ActionQueue {
     /// Accounts that wait for a turn, or have one.
     accounts: HashMap<AccountId, VecDeque<QueuedAction>>,
     waiting: VecDeque<AccountId>,
+    /// Batches that are being applied.
+    taken: HashMap<AccountId, Vec<QueuedAction>>,
     len: usize,
 }
 
@@ -91,10 +93,21 @@ impl ActionQueue {
         };
         let count = actions.len().min(MESSAGES_PER_TURN);
         self.len -= count;
-        actions.drain(..count).collect()
+        let batch = Vec::from_iter(actions.drain(..count));
+        self.taken.insert(account, batch.clone());
+        batch
+    }
+
+    /// True if a possible verdict has yet to read a message in `mailbox`, or without one, in any.
+    pub(crate) fn needs_messages(&self, account: AccountId, mailbox: Option<MailboxId>) -> bool {
+        let taken = self.taken.get(&account).into_iter().flatten();
+        taken.chain(self.actions(account)).any(|action| {
+            !action.kind.is_routine() && mailbox.is_none_or(|id| id == action.location.0)
+        })
     }
 
     pub(crate) fn end_turn(&mut self, account: AccountId) {
+        self.taken.remove(&account);
         if self.actions(account).next().is_some() {
             self.waiting.push_back(account);
         } else {
@@ -113,7 +126,7 @@ impl ActionQueue {
 
 #[cfg(test)]
 mod tests {
-    use mailrook_types::{MailboxId, Uid};
+    use mailrook_types::Uid;
 
     use super::*;
 

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use crate::{
-    JunkClassifier, MessageVerdict, TrainingSample, VerdictSink, VerdictSource,
+    JunkClassifier, TrainingSample, TrainingVerdict, VerdictSink, VerdictSource,
     rows::{RETENTION, expiry},
     stored_message::{find_messages, tokenize},
 };
@@ -66,7 +66,7 @@ impl JunkClassifier {
                 verdicts.extend(read.await?);
             }
         }
-        let samples = Vec::from_iter(verdicts.iter().map(MessageVerdict::to_sample));
+        let samples = Vec::from_iter(verdicts.iter().map(TrainingVerdict::to_sample));
         self.publish(Some(account), verdicts, &[]).await?;
         Ok((samples.len(), self.learn(Some(account), &samples).await?))
     }
@@ -87,7 +87,7 @@ impl JunkClassifier {
             let Some(content) = content else { continue };
             // The text form of tokens has only what the model needs.
             let tokens = tokenize(Arc::clone(&content)).await?;
-            verdicts.push(MessageVerdict {
+            verdicts.push(TrainingVerdict {
                 message: sample.message,
                 label: sample.label,
                 previous: None,
@@ -108,7 +108,7 @@ impl JunkClassifier {
     pub(crate) async fn publish(
         &self,
         account: Option<AccountId>,
-        mut verdicts: Vec<MessageVerdict>,
+        mut verdicts: Vec<TrainingVerdict>,
         retry_delays: &[u64],
     ) -> Result<(), StoreError> {
         let mut distinct = HashSet::new();
@@ -157,7 +157,7 @@ impl JunkClassifier {
     async fn record_verdicts(
         &self,
         account: Option<AccountId>,
-        verdicts: &[MessageVerdict],
+        verdicts: &[TrainingVerdict],
     ) -> Result<(), StoreError> {
         let mut puts = Vec::new();
         for verdict in verdicts {

@@ -8,11 +8,15 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::{model_copy::ModelCopy, regression::Regression, samples::SampleSet, scope::ModelScope};
 
-/// Size of the samples from which a fit takes tens of milliseconds, and is therefore paced.
-const PACED_BYTES_MIN: usize = 1 << 20;
+/// Each fit adds to a *debt*, which time pays off: a microsecond per byte of samples, which is over
+/// ten times its duration, up to this limit.
+const FIT_DEBT_MAX: Duration = Duration::from_secs(4);
 
-/// Minimum time between paced fits, which keeps them to a few percent of a core.
-const FIT_INTERVAL: Duration = Duration::from_secs(4);
+/// Debt above which no fit starts.
+const DEBT_MAX: Duration = Duration::from_secs(2);
+
+/// Debt that shows constant training. Messages then use the previous fit instead of waiting.
+const BACKGROUND_DEBT_MIN: Duration = Duration::from_millis(1_500);
 
 /// Held while a personal model is fitted, so that a burst of mail cannot multiply the memory needed.
 static PERSONAL_FIT: Mutex<()> = Mutex::new(());
@@ -32,8 +36,18 @@ struct FittingState {
     /// Version that `regression` was fitted to.
     fitted_version: u64,
     changed_at: Option<Instant>,
-    /// End of the last fit, if it was large enough to be paced.
-    paced_at: Option<Instant>,
+    /// Time at which the debt is paid off.
+    paid_at: Option<Instant>,
+    /// True while a fit runs for which no message waits.
+    is_in_background: bool,
+}
+
+impl FittingState {
+    fn debt(&self) -> Duration {
+        (self.paid_at).map_or(Duration::ZERO, |at| {
+            at.saturating_duration_since(Instant::now())
+        })
+    }
 }
 
 impl Fitting {
@@ -54,15 +68,8 @@ impl Fitting {
             .is_some_and(|at| at.elapsed() < span)
     }
 
-    fn was_paced_within(&self, span: Duration) -> bool {
-        self.state
-            .read()
-            .paced_at
-            .is_some_and(|at| at.elapsed() < span)
-    }
-
     fn is_due(&self) -> bool {
-        self.is_outdated() && !self.was_paced_within(FIT_INTERVAL)
+        self.is_outdated() && self.state.read().debt() <= DEBT_MAX
     }
 }
 
@@ -74,8 +81,9 @@ impl ModelCopy {
         let mut state = self.fitting.state.write();
         state.version += 1;
         state.changed_at = Some(Instant::now());
-        if samples.memory() < PACED_BYTES_MIN {
-            state.paced_at = None;
+        if samples.memory() == 0 {
+            // A reset takes effect at once.
+            state.paid_at = None;
         }
     }
 
@@ -85,11 +93,18 @@ impl ModelCopy {
         if !fitting.is_due() {
             return;
         }
-        // Under constant training, only one message waits for each large fit.
-        if fitting.was_paced_within(2 * FIT_INTERVAL) && fitting.running.try_lock().is_err() {
+        let is_in_background = {
+            let mut state = fitting.state.write();
+            if state.is_in_background {
+                return;
+            }
+            state.is_in_background = state.debt() > BACKGROUND_DEBT_MIN;
+            state.is_in_background
+        };
+        let fitted = tokio::spawn(Arc::clone(self).fit());
+        if is_in_background {
             return;
         }
-        let fitted = tokio::spawn(Arc::clone(self).fit());
         if timeout_at(deadline, fitted).await.is_err() {
             tracing::debug!(scope = ?self.scope, "fitting the spam model is slow; classifying without the latest changes");
         }
@@ -98,12 +113,13 @@ impl ModelCopy {
     async fn fit(self: Arc<ModelCopy>) {
         let _running = self.fitting.running.lock().await;
         if !self.fitting.is_due() {
+            self.fitting.state.write().is_in_background = false;
             return;
         }
         // Read first: a change in between causes another fit.
         let version = self.fitting.state.read().version;
         let samples = self.samples.read().clone();
-        let is_paced = samples.memory() >= PACED_BYTES_MIN;
+        let cost = Duration::from_micros(samples.memory() as u64).min(FIT_DEBT_MAX);
         let is_personal = self.scope != ModelScope::Site;
         let fitted = tokio::task::spawn_blocking(move || {
             let _turn = is_personal.then(|| PERSONAL_FIT.lock());
@@ -112,7 +128,8 @@ impl ModelCopy {
         .await;
         let mut state = self.fitting.state.write();
         state.fitted_version = version;
-        state.paced_at = is_paced.then(Instant::now);
+        state.paid_at = Some(Instant::now() + state.debt() + cost);
+        state.is_in_background = false;
         match fitted {
             Ok(regression) => state.regression = Arc::new(regression),
             Err(error) => {

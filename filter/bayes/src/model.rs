@@ -19,6 +19,10 @@ use crate::{
 /// Cache weight of an empty user model, in bytes.
 const USER_BYTES_MIN: usize = 512;
 
+/// Least capacity of the cache: four full personal models. A miss costs a load and a fit, which a
+/// small machine can afford even less than the memory.
+const USERS_BYTES_MIN: u64 = 12 << 20;
+
 /// Bayes classifier. All sessions of a process share one cached copy of each model.
 pub struct JunkClassifier {
     pub(crate) shared: Arc<dyn SharedTables>,
@@ -53,8 +57,12 @@ impl JunkClassifier {
             sinks: Default::default(),
             users: Cache::builder()
                 .weigher(weight)
-                .max_capacity(MemoryShare::BayesModels.bytes())
-                .max_entry_weight(MemoryShare::BayesModels.entry_bytes_max())
+                .max_capacity(MemoryShare::BayesModels.bytes().max(USERS_BYTES_MIN))
+                .max_entry_weight(
+                    MemoryShare::BayesModels
+                        .entry_bytes_max()
+                        .max(USERS_BYTES_MIN),
+                )
                 .build(),
         })
     }
@@ -164,6 +172,20 @@ impl JunkClassifier {
             tokens: counts.len(),
             memory,
         })
+    }
+
+    /// True if the mail of `account` is classified, or without one, everybody's.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be reached.
+    pub async fn is_active(&self, account: Option<AccountId>) -> Result<bool, StoreError> {
+        let copy = self.model_copy(account);
+        copy.catch_up(&mut *copy.position.lock().await).await?;
+        let result = self.classify(account, &MessageTokens::default()).await;
+        Ok(!matches!(
+            result,
+            Err(ClassificationError::TooFewMessages { .. })
+        ))
     }
 
     /// Resets a user model or the site model. Resetting a user model does not affect the site

@@ -61,6 +61,10 @@ impl Sample {
 impl SampleSet {
     /// Adds, relabels or removes a sample. Each class keeps at most `size_max` tokens.
     pub(crate) fn apply(&mut self, sample: &Sample, size_max: usize) {
+        // A report can overtake the guess that it replaces, between its record and the journal.
+        if sample.is_guess && self.iter().any(|held| held.id == sample.id) {
+            return;
+        }
         for class in [&mut self.spam, &mut self.ham] {
             if let Some(at) = class.samples.iter().position(|held| held.id == sample.id) {
                 class.remove(at);

@@ -11,7 +11,7 @@ use mailrook_types::{
 };
 
 use crate::{
-    JunkClassifier, MessageVerdict, TrainingSample, VerdictSource,
+    JunkClassifier, TrainingSample, TrainingVerdict, VerdictSource,
     rows::{RETENTION, USER_COUNTERS, expiry},
     scope::ModelScope,
     stored_message::find_messages,
@@ -81,7 +81,7 @@ impl JunkClassifier {
                 break;
             }
             let found = find_messages(store, account, batch).await?;
-            let mut verdicts = Vec::<MessageVerdict>::new();
+            let mut verdicts = Vec::<TrainingVerdict>::new();
             for location in batch {
                 if let Some(message) = found.get(location)
                     && verdicts.len() < room

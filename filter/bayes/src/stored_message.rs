@@ -5,10 +5,10 @@ use std::{
     sync::Arc,
 };
 
-use mailrook_store_api::{BODY_READ_MAX, Mailstore, StoreError};
+use mailrook_store_api::{BODY_READ_MAX, Mailstore, ParsedMessageDetail, StoreError};
 use mailrook_types::{AccountId, BlobHash, MailboxId, TrainingLabel, Uid, UidSet};
 
-use crate::{MessageTokens, MessageVerdict, VerdictSource};
+use crate::{MessageTokens, TrainingVerdict, VerdictSource};
 
 /// Messages per read of details.
 const DETAILS_PAGE: u32 = 100;
@@ -20,13 +20,22 @@ pub(crate) type Location = (MailboxId, Uid);
 /// Message in an account, without its content.
 #[derive(Clone, Debug)]
 pub(crate) struct StoredMessage {
+    /// Digest under which it is trained; see [`reuploads`](crate::reuploads).
     pub(crate) hash: BlobHash,
+    /// Digest of its envelope, if it has a Message-ID.
+    pub(crate) envelope: Option<BlobHash>,
+    body: BlobHash,
     /// Number of bytes that training reads.
     pub(crate) read_size: u32,
     prefix: Vec<u8>,
 }
 
 impl StoredMessage {
+    /// True if the message was appended or imported, not delivered.
+    pub(crate) fn is_upload(&self) -> bool {
+        self.prefix.is_empty()
+    }
+
     /// True if the message was delivered as spam, into whichever mailbox.
     pub(crate) fn is_flagged_as_spam(&self) -> bool {
         has_field(&self.prefix, "x-spam-flag:", "yes")
@@ -39,7 +48,7 @@ impl StoredMessage {
         store: &dyn Mailstore,
         account: AccountId,
     ) -> Result<Option<(Arc<[u8]>, MessageTokens)>, StoreError> {
-        match store.read_body(account, self.hash, 0, self.read_size).await {
+        match store.read_body(account, self.body, 0, self.read_size).await {
             Ok(body) if body.is_empty() => Ok(None),
             Ok(body) => {
                 let content = Arc::<[u8]>::from(&body[..]);
@@ -61,9 +70,9 @@ impl StoredMessage {
         account: AccountId,
         label: Option<TrainingLabel>,
         source: VerdictSource,
-    ) -> Result<Option<MessageVerdict>, StoreError> {
+    ) -> Result<Option<TrainingVerdict>, StoreError> {
         let read = self.read(store, account).await?;
-        Ok(read.map(|(content, tokens)| MessageVerdict {
+        Ok(read.map(|(content, tokens)| TrainingVerdict {
             message: self.hash,
             label,
             previous: None,
@@ -92,6 +101,8 @@ pub(crate) async fn find_messages(
             for detail in page {
                 let message = StoredMessage {
                     hash: detail.hash,
+                    envelope: envelope_digest(&detail.detail),
+                    body: detail.hash,
                     read_size: detail.body_size.min(BODY_READ_MAX),
                     prefix: detail.prefix,
                 };
@@ -100,6 +111,18 @@ pub(crate) async fn find_messages(
         }
     }
     Ok(found)
+}
+
+fn envelope_digest(detail: &[u8]) -> Option<BlobHash> {
+    let envelope = ParsedMessageDetail::decode(detail).ok()?.envelope;
+    let fields = (
+        envelope.message_id?,
+        envelope.date,
+        envelope.subject,
+        envelope.from,
+    );
+    let encoded = postcard::to_stdvec(&fields).ok()?;
+    Some(BlobHash(*blake3::hash(&encoded).as_bytes()))
 }
 
 pub(crate) fn by_mailbox(locations: &[Location]) -> BTreeMap<MailboxId, UidSet> {

@@ -49,6 +49,9 @@ const ROLES_MAX: u64 = 100;
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 const FLUSH_POLL: Duration = Duration::from_millis(10);
 
+/// Maximum time for which an expunge waits for verdicts on its messages.
+const EXPUNGE_WAIT_MAX: Duration = Duration::from_secs(3);
+
 /// Background trainer. Clones share the same queue.
 ///
 /// | the user | effect |
@@ -58,7 +61,7 @@ const FLUSH_POLL: Duration = Duration::from_millis(10);
 /// | removes `$Junk`, or takes reported mail out of Trash | the report is withdrawn |
 /// | reads, answers or files it, and keeps it | ham for the model alone, unless already labelled |
 ///
-/// Sessions do not wait for training. Queued actions are lost in a crash.
+/// Only an expunge waits for training. Queued actions are lost in a crash.
 #[derive(Clone)]
 pub struct JunkTrainer {
     state: Arc<TrainerState>,
@@ -76,6 +79,7 @@ pub(crate) struct TrainerState {
     waiting: Notify,
     /// Signals an action that must not linger.
     urgent: Notify,
+    turn_ended: Notify,
 }
 
 impl JunkTrainer {
@@ -106,6 +110,7 @@ impl JunkTrainer {
             queue: Mutex::default(),
             waiting: Notify::new(),
             urgent: Notify::new(),
+            turn_ended: Notify::new(),
         });
         let mut tasks = JoinSet::new();
         for _ in 0..WORKERS {
@@ -144,6 +149,23 @@ impl JunkTrainer {
             }
         };
         self.enqueue(account, mailbox, uids, std::iter::repeat(kind));
+    }
+
+    /// Lets queued verdicts read their messages in `mailbox`, or in any mailbox, before they are
+    /// deleted. Waits for a limited time, and not at all if there are none.
+    pub async fn before_expunge(&self, account: AccountId, mailbox: Option<MailboxId>) {
+        let applied = async {
+            loop {
+                let ended = self.state.turn_ended.notified();
+                let is_needed = self.state.queue.lock().needs_messages(account, mailbox);
+                if !is_needed {
+                    return;
+                }
+                ended.await;
+            }
+        };
+        // Boxed, to keep the futures of sessions small.
+        let _ = Box::pin(timeout(EXPUNGE_WAIT_MAX, applied)).await;
     }
 
     /// Waits until no action is queued or being applied.
@@ -224,6 +246,7 @@ impl TrainerState {
                 record_result("junk-training", result);
             }
             self.queue.lock().end_turn(account);
+            self.turn_ended.notify_waiters();
             // A batch that means nothing never waits.
             tokio::task::yield_now().await;
         }

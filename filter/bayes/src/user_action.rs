@@ -1,12 +1,17 @@
 //! Users' actions and their meaning; see the table at [`JunkTrainer`](crate::JunkTrainer).
 
-use mailrook_types::{FlagUpdate, Flags, MailboxId, SystemFlags, UidSet};
+use mailrook_types::{FlagUpdate, Flags, Keyword, MailboxId, SystemFlags, UidSet};
 
 use crate::mailbox_role::MailboxRole;
 
 /// `$Junk` and `$NotJunk` are registered with IANA; Thunderbird and Apple Mail set the others.
 const JUNK_KEYWORDS: &[&str] = &["$Junk", "Junk"];
 const NOT_JUNK_KEYWORDS: &[&str] = &["$NotJunk", "NotJunk", "NonJunk"];
+
+/// True if setting the keyword reports a message as spam.
+pub fn is_junk_keyword(keyword: &Keyword) -> bool {
+    (JUNK_KEYWORDS.iter()).any(|name| keyword.as_str().eq_ignore_ascii_case(name))
+}
 
 /// Action of a user on messages.
 #[derive(Clone, Copy, Debug)]
@@ -54,6 +59,8 @@ pub(crate) enum Intent {
     Dispute,
     /// An earlier report no longer holds.
     Withdraw,
+    /// The message is ham if it was reported: a client has moved it by APPEND.
+    Reupload,
     /// The message is probably ham, if it stays.
     Keep,
 }

@@ -23,7 +23,7 @@ pub enum VerdictSource {
 
 /// Change of a message's label. Guesses, such as read mail, reach only the model.
 #[derive(Clone, Debug)]
-pub struct MessageVerdict {
+pub struct TrainingVerdict {
     /// Digest of the message, without its prefix.
     pub message: BlobHash,
     /// New label; `None` withdraws the previous one.
@@ -42,7 +42,7 @@ pub struct MessageVerdict {
     pub tokens: MessageTokens,
 }
 
-impl MessageVerdict {
+impl TrainingVerdict {
     pub(crate) fn to_sample(&self) -> TrainingSample {
         TrainingSample {
             message: self.message,
@@ -63,7 +63,7 @@ pub trait VerdictSink: Send + Sync {
     fn apply<'a>(
         &'a self,
         account: Option<AccountId>,
-        verdicts: &'a [MessageVerdict],
+        verdicts: &'a [TrainingVerdict],
     ) -> BoxFuture<'a, Result<(), StoreError>>;
 
     /// True if the sink also gets verdicts that repeat the previous label, so that `bayes train`

@@ -96,6 +96,11 @@ impl MessageClassifications {
         classification_score(&self.site)
     }
 
+    /// Returns the part of the site model's score that may stop forwarding.
+    pub(crate) fn for_forwarding(&self) -> SpamScore {
+        rule::classification::forwarding_score(&self.site)
+    }
+
     /// Returns the rule and note of each account that was classified separately.
     pub(crate) fn account_reports(&self) -> Vec<(AccountId, SpamReport)> {
         self.by_account.clone()

@@ -123,7 +123,8 @@ impl MessageEvidence {
         // authenticate with their own domain, and unsubscribe recipients whose mail bounces. For
         // other messages no domain takes responsibility.
         let is_vouched = rule::authentication::responsible_domain(&self.verdict).is_some();
-        assessment.forbid_forwarding = has_points(of_site) || (is_disowned && !is_vouched);
+        assessment.forbid_forwarding =
+            has_points(self.classification.for_forwarding()) || (is_disowned && !is_vouched);
     }
 
     /// True if the client is on a DNS list that is configured to reject.
@@ -373,11 +374,21 @@ impl InboundConnection {
             forwarders,
             report,
         );
+        let is_by_good_list = evidence.is_by_good_list(message);
         if let Some(content) = &evidence.classification.content {
             let colleagues = state.colleagues.index();
-            rule::content::score_content(content, message, verdict, &colleagues, report);
+            rule::content::score_content(
+                content,
+                message,
+                verdict,
+                &colleagues,
+                is_by_good_list,
+                report,
+            );
+        } else {
+            rule::content::score_unparsed(&message.octets, report);
         }
-        let never_rejects = self.is_behind_gateway || evidence.is_by_good_list(message);
+        let never_rejects = self.is_behind_gateway || is_by_good_list;
         rule::dmarc::apply_dmarc_policy(verdict, settings.dmarc, forwarders, never_rejects, report)
     }
 

@@ -226,7 +226,8 @@ impl Server {
             }
         };
         tokio::join!(jobs.join(), sent);
-        tokio::join!(trainer.stop(), recorder.stop());
+        let trained = rspamd_training::drain(&trainer, &running.rspamd_controllers);
+        tokio::join!(trained, recorder.stop());
         running.backups.flush_archive().await;
         drop(admin);
         running.store.write().take();

@@ -1,16 +1,24 @@
 //! Passes explicit spam verdicts to the controllers of the rspamd hooks.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use mailrook_admin_api::{Finding, Severity, Subsystem};
-use mailrook_bayes::{JunkClassifier, MessageVerdict, VerdictSink, VerdictSource};
+use mailrook_bayes::{JunkClassifier, JunkTrainer, TrainingVerdict, VerdictSink, VerdictSource};
 use mailrook_config::Config;
 use mailrook_hooks::RspamdController;
 use mailrook_store_api::StoreError;
 use mailrook_supervisor::Supervisor;
 use mailrook_types::{AccountId, Domain, TrainingLabel};
+use tokio::{
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+/// Time that the controllers' queues get at shutdown, and the interval at which they are checked.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+const DRAIN_POLL: Duration = Duration::from_millis(10);
 
 /// Starts a job for each configured controller.
 pub(super) fn start(
@@ -33,6 +41,26 @@ pub(super) fn start(
     Ok(controllers)
 }
 
+/// Stops the trainer, and sends its last verdicts. The controllers' jobs have ended by then.
+pub(super) async fn drain(trainer: &JunkTrainer, controllers: &[Arc<RspamdController>]) {
+    let mut senders = JoinSet::new();
+    for controller in controllers {
+        let controller = Arc::clone(controller);
+        senders.spawn(async move { controller.run().await });
+    }
+    trainer.stop().await;
+    let drained = async {
+        for controller in controllers {
+            while !controller.is_idle() {
+                sleep(DRAIN_POLL).await;
+            }
+        }
+    };
+    if timeout(DRAIN_TIMEOUT, drained).await.is_err() {
+        tracing::warn!("stopping before rspamd has learnt all reports");
+    }
+}
+
 /// Reports a controller whose last request failed.
 pub(super) fn problem(host: &Domain, controller: &RspamdController) -> Option<Finding> {
     let (name, reason) = (controller.hook(), controller.last_failure()?);
@@ -50,7 +78,7 @@ impl VerdictSink for ControllerSink {
     fn apply<'a>(
         &'a self,
         _: Option<AccountId>,
-        verdicts: &'a [MessageVerdict],
+        verdicts: &'a [TrainingVerdict],
     ) -> BoxFuture<'a, Result<(), StoreError>> {
         Box::pin(async move {
             for verdict in verdicts {

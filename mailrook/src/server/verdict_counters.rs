@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use mailrook_bayes::{JunkClassifier, MessageVerdict, VerdictSink, VerdictSource};
+use mailrook_bayes::{JunkClassifier, TrainingVerdict, VerdictSink, VerdictSource};
 use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_store_api::StoreError;
 use mailrook_types::{AccountId, TrainingLabel};
@@ -58,7 +58,7 @@ impl VerdictSink for VerdictCounters {
     fn apply<'a>(
         &'a self,
         _: Option<AccountId>,
-        verdicts: &'a [MessageVerdict],
+        verdicts: &'a [TrainingVerdict],
     ) -> BoxFuture<'a, Result<(), StoreError>> {
         for verdict in verdicts {
             self.count(verdict.source, verdict.label);

@@ -171,3 +171,51 @@ fn flooding_user_evicts_their_own_samples() {
     assert_eq!(kept, [0, 1, 2, 3, 4, 5, 96, 97, 98, 99]);
     assert!(!set.lacks_much_of((100, 0)));
 }
+
+#[test]
+fn late_guess_does_not_replace_a_report() {
+    let mut set = SampleSet::default();
+    for (label, is_guess) in [(SPAM, false), (HAM, true)] {
+        let sample = Sample {
+            id: [1; 16],
+            label,
+            is_guess,
+            contributor: ALICE,
+            tokens: Arc::default(),
+        };
+        set.apply(&sample, 2_000);
+    }
+    assert_eq!((set.spam.samples.len(), set.ham.samples.len()), (1, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_user_has_a_filter_although_the_site_model_is_inactive() {
+    let model = front_end(&MemoryCluster::new());
+    let mut samples = lessons(0..30);
+    for sample in &mut samples {
+        sample.is_guess = sample.label == HAM;
+    }
+    model.learn_from_user(AccountId(7), &samples).await.unwrap();
+    assert_eq!(classify(&model, PILLS).await.verdict(), JunkVerdict::Junk);
+    assert!(model.is_active(ALICE).await.unwrap());
+    assert!(!model.is_active(None).await.unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn constant_training_does_not_cause_a_fit_per_message() {
+    let copy = ModelCopy::new(ModelScope::Site, Arc::new(MemoryCluster::new()));
+    copy.learn(&lessons(0..200)).await.unwrap();
+    let deadline = || tokio::time::Instant::now() + crate::REFRESH_TIMEOUT;
+    let mut waits = 0;
+    for _ in 0..20 {
+        copy.edit_samples(|_| {});
+        copy.fit_if_due(deadline()).await;
+        waits += usize::from(!copy.fitting.is_outdated());
+    }
+    assert!((1..=5).contains(&waits), "{waits}");
+    // The paused clock stands still until the background fit has ended.
+    tokio::time::sleep(crate::REFRESH_INTERVAL).await;
+    copy.edit_samples(|_| {});
+    copy.fit_if_due(deadline()).await;
+    assert!(!copy.fitting.is_outdated());
+}

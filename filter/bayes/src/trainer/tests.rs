@@ -12,7 +12,7 @@ use mailrook_types::{
 };
 
 use super::*;
-use crate::{MessageVerdict, VerdictSink, VerdictSource};
+use crate::{TrainingVerdict, VerdictSink, VerdictSource};
 
 type Label = Option<TrainingLabel>;
 type Messages = (MailboxId, UidSet);
@@ -33,7 +33,7 @@ impl VerdictSink for Recorder {
     fn apply<'a>(
         &'a self,
         _: Option<AccountId>,
-        verdicts: &'a [MessageVerdict],
+        verdicts: &'a [TrainingVerdict],
     ) -> BoxFuture<'a, Result<(), StoreError>> {
         let error = self.next_error.lock().take();
         if error.is_none() {
@@ -245,4 +245,31 @@ async fn imports_and_commands_reach_the_sinks() {
         (VerdictSource::Command, GOOD, None),
     ];
     assert_eq!(*rig.sink.heard.lock(), expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn moving_by_append_undoes_and_repeats_a_report() {
+    let rig = Rig::new(None).await;
+    for (mailbox, fields, expected) in [
+        ("Junk", "X-TUID: a\r\nSubject: mistake", (1, 0)),
+        ("INBOX", "X-TUID: b\r\nSubject: other", (1, 0)),
+        ("Trash", "X-TUID: c\r\nSubject: mistake", (1, 0)),
+        ("INBOX", "X-TUID: d\r\nSubject: mistake", (0, 1)),
+        ("Junk", "X-TUID: e\r\nSubject: mistake", (1, 0)),
+    ] {
+        let upload = rig.add(mailbox, fields, 1).await;
+        rig.record(&upload, UserMailAction::Appended);
+        assert_eq!(rig.learnt(HOUR).await, expected, "{fields}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn expunge_waits_only_for_reports_in_its_mailbox() {
+    let rig = Rig::new(None).await;
+    let spam = rig.add("INBOX", "Subject: spam", 3).await;
+    let moved = rig.move_to(&spam, "Junk").await;
+    for (mailbox, heard) in [(spam.0, 0), (moved.0, 3)] {
+        rig.trainer.before_expunge(rig.account, Some(mailbox)).await;
+        assert_eq!(rig.sink.heard.lock().len(), heard);
+    }
 }

@@ -51,6 +51,8 @@ pub struct RspamdController {
     room: Arc<Semaphore>,
     sender: mpsc::UnboundedSender<QueuedMessage>,
     receiver: Mutex<mpsc::UnboundedReceiver<QueuedMessage>>,
+    /// Message that is being sent. It outlives a cancelled [`RspamdController::run`].
+    current: Mutex<Option<QueuedMessage>>,
     last_failure: watch::Sender<Option<String>>,
 }
 
@@ -81,6 +83,7 @@ impl RspamdController {
             room: Arc::new(Semaphore::new(QUEUE_BYTES_MAX)),
             sender,
             receiver: Mutex::new(receiver),
+            current: Mutex::new(None),
             last_failure: watch::Sender::new(None),
         }))
     }
@@ -119,8 +122,14 @@ impl RspamdController {
     /// Sends the queued messages. Never returns.
     pub async fn run(&self) {
         let mut receiver = self.receiver.lock().await;
-        while let Some((label, message, _room)) = receiver.recv().await {
-            self.send_with_retries(label, message).await;
+        let mut current = self.current.lock().await;
+        loop {
+            if let Some((label, message, _)) = &*current {
+                self.send_with_retries(*label, message.clone()).await;
+            }
+            // Frees the message's room before the wait.
+            drop(current.take());
+            *current = receiver.recv().await;
         }
     }
 
@@ -191,7 +200,7 @@ mod tests {
         };
         let controller = Arc::new(RspamdController::new(&settings).unwrap().unwrap());
         let running = Arc::clone(&controller);
-        tokio::spawn(async move { running.run().await });
+        let job = tokio::spawn(async move { running.run().await });
         for label in [TrainingLabel::Junk, TrainingLabel::Good] {
             let message = Bytes::from_static(b"From: a\r\n\r\nbody\r\n");
             controller.learn(label, message).await;
@@ -205,6 +214,11 @@ mod tests {
                 .unwrap()
                 .starts_with("cannot connect")
         );
+
+        // A shutdown cancels the job, and then sends the rest.
+        job.abort();
+        let running = Arc::clone(&controller);
+        tokio::spawn(async move { running.run().await });
 
         let repeat = "HTTP/1.1 404 x\r\nContent-Length: 15\r\n\r\nalready learned";
         let rspamd = Filter::http(socket, repeat);

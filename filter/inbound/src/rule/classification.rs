@@ -16,6 +16,9 @@ const LIKELY_JUNK: SpamScore = SpamScore(35);
 /// Classifier score above which a message gets points.
 const LIKELY_SCORE_MIN: f64 = 0.55;
 
+/// Classifier score from which its points may stop forwarding. No user can rescue such mail.
+const CERTAIN_SCORE_MIN: f64 = 0.99;
+
 /// Score for certain ham. It offsets the score of a misconfigured server.
 const GOOD: SpamScore = SpamScore(-20);
 
@@ -43,9 +46,36 @@ pub(crate) fn score_classification(
     (points != SpamScore::ZERO).then_some((name, points))
 }
 
+/// Returns the points that count towards refusing to forward a message.
+pub(crate) fn forwarding_score(
+    opinion: &Result<JunkClassification, ClassificationError>,
+) -> SpamScore {
+    let is_certain = opinion
+        .as_ref()
+        .is_ok_and(|one| one.score >= CERTAIN_SCORE_MIN);
+    match score_classification(opinion) {
+        Some((_, points)) if is_certain || points < SpamScore::ZERO => points,
+        _ => SpamScore::ZERO,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_certain_verdict_stops_forwarding() {
+        for (score, points) in [(0.99, JUNK), (0.98, SpamScore::ZERO), (0.01, GOOD)] {
+            let opinion = JunkClassification {
+                score,
+                significant_tokens: Vec::new(),
+                site_messages: (100, 100),
+                user_messages: None,
+                is_stale: false,
+            };
+            assert_eq!(forwarding_score(&Ok(opinion)), points);
+        }
+    }
 
     #[test]
     fn points_rise_with_the_probability() {

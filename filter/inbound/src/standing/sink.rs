@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use mailrook_bayes::{MessageVerdict, VerdictSink};
+use mailrook_bayes::{TrainingVerdict, VerdictSink};
 use mailrook_filter_api::STATUS_FIELD;
 use mailrook_mime::parse_header_fields;
 use mailrook_store_api::{SharedTables, StoreError};
@@ -34,7 +34,7 @@ impl StandingSink {
     async fn record(
         &self,
         account: AccountId,
-        verdicts: &[MessageVerdict],
+        verdicts: &[TrainingVerdict],
     ) -> Result<(), StoreError> {
         let (mut changes, mut subjects) = (Vec::new(), Vec::new());
         for verdict in verdicts {
@@ -58,7 +58,7 @@ impl VerdictSink for StandingSink {
     fn apply<'a>(
         &'a self,
         account: Option<AccountId>,
-        verdicts: &'a [MessageVerdict],
+        verdicts: &'a [TrainingVerdict],
     ) -> BoxFuture<'a, Result<(), StoreError>> {
         Box::pin(async move {
             match account {
@@ -73,7 +73,7 @@ impl VerdictSink for StandingSink {
 /// its message to `touched`.
 fn to_stored(
     account: AccountId,
-    verdict: &MessageVerdict,
+    verdict: &TrainingVerdict,
     touched: &mut Vec<ReputationSubject>,
 ) -> Option<StoredVerdict> {
     let results = RecordedResults::parse(&verdict.prefix);

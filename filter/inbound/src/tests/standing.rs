@@ -2,10 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use mailrook_bayes::{MessageTokens, MessageVerdict, VerdictSink, VerdictSource};
+use mailrook_bayes::{MessageTokens, TrainingVerdict, VerdictSink, VerdictSource};
 use mailrook_config::{GreylistScopeConfig, SpamFilterConfig, SpamScoreConfig};
 use mailrook_dns::DnsName;
 use mailrook_rules::Action;
+use mailrook_sieve_store::{Forwarding, ScriptRef, SieveConfig, SieveStore};
 use mailrook_smtp_server::DirectSubmission;
 use mailrook_store_api::{
     AccountDirectory, Mailstore, MailstoreCalls, SharedTables,
@@ -21,6 +22,8 @@ use tokio::time::sleep;
 
 use super::{
     allow_rules,
+forwards::last_text,
+hooks::milter,
     rig::{Front, GOOD, ODD, Rig, TO},
 };
 use crate::{ReputationSubject, StandingSink, remove_sender_history};
@@ -78,7 +81,7 @@ impl Site {
 
     /// Gives the user's verdict at another node.
     async fn label(&self, (prefix, text): &Delivered, label: Option<TrainingLabel>) {
-        let verdict = MessageVerdict {
+        let verdict = TrainingVerdict {
             message: BlobHash(*blake3::hash(text.as_bytes()).as_bytes()),
             label,
             previous: None,
@@ -111,6 +114,23 @@ impl Site {
         tokio::time::pause();
         sleep(Duration::from_millis(100)).await;
         tokio::time::resume();
+    }
+
+    /// Strict site whose user has rescued a message from [`SENDER`].
+    async fn trusting() -> Site {
+        let site = Site::strict().await;
+        let first = site.arrives("Junk", GOOD, SENDER, "first").await;
+        site.label(&first, Some(Good)).await;
+        site
+    }
+
+    async fn activate(&self, script: &str) -> SieveStore {
+        let twin = Arc::new(self.rig.twin.clone());
+        let store = SieveStore::new(twin.clone(), twin, SieveConfig::default());
+        let saved = store.put(self.account, "rules", script.as_bytes(), None).await;
+        let script = Some(ScriptRef::Id(saved.unwrap().id));
+        store.activate(self.account, script, None).await.unwrap();
+        store
     }
 
     async fn change_card(&self, write: CardWrite) {
@@ -328,4 +348,79 @@ async fn each_copy_shows_only_its_own_standing() {
             assert_eq!(fields.contains(text), reporter == TO, "{fields}");
         }
     }
+}
+
+#[tokio::test]
+async fn unauthenticated_sender_is_reported_and_rescued() {
+    let (site, sender) = (Site::lenient().await, "a@plain.test");
+    let first = site.arrives("INBOX", ODD, sender, "one").await;
+    site.label(&first, Some(Junk)).await;
+    let next = site.arrives("Junk", ODD, sender, "two").await;
+    site.label(&next, Some(Good)).await;
+    site.arrives("INBOX", ODD, sender, "three").await;
+}
+
+#[tokio::test]
+async fn trust_applies_behind_an_alias_that_also_forwards() {
+    let site = Site::trusting().await;
+    let address = |text: &str| Address::parse(text).unwrap();
+    let add = MetaCommand::AddAlias {
+        address: address("team@example.test"),
+        targets: vec![address(TO), address("x@elsewhere.test")],
+    };
+    AccountDirectory::command(&site.rig.twin, add).await.unwrap();
+    let message = format!("From: {SENDER}\n\ntext");
+    site.front.send_to(GOOD, SENDER, "team@example.test", &message).await;
+    assert!(site.front.mail("INBOX").await[0].contains("RESCUED_SENDER"));
+}
+
+#[tokio::test]
+async fn scripts_and_hooks_override_trust() {
+    let site = Site::trusting().await;
+    site.activate(r#"require "fileinto"; fileinto "Junk";"#).await;
+    let filed = site.arrives("Junk", GOOD, SENDER, "one").await;
+    assert!(filed.0.contains("RESCUED_SENDER"), "{filed:?}");
+    let hook = milter(&[(b'y', b"550 5.7.1 a virus\0")]).await;
+    let front = site.rig.front_hooked(vec![hook], |_| {});
+    let reply = front.send(GOOD, SENDER, &format!("From: {SENDER}\n\ntwo")).await;
+    assert_eq!(reply.trim_end(), "550 5.7.1 a virus");
+}
+
+#[tokio::test]
+async fn held_copy_keeps_its_standing() {
+    let site = Site::trusting().await;
+    allow_rules::add(&site.rig, Action::Hold, SENDER).await;
+    let message = format!("From: {SENDER}\n\ntext");
+    site.rig.front().send(GOOD, SENDER, &message).await;
+    assert!(last_text(&site.rig).await.contains("RESCUED_SENDER"));
+}
+
+#[tokio::test]
+async fn redirect_hides_the_standing() {
+    let site = Site::trusting().await;
+    site.activate(r#"redirect "x@elsewhere.test"; keep;"#).await;
+    site.arrives("INBOX", GOOD, SENDER, "one").await;
+    let sent = last_text(&site.rig).await;
+    assert!(sent.contains("spf=pass") && !sent.contains("RESCUED_SENDER"), "{sent}");
+}
+
+#[tokio::test]
+async fn blocked_sender_is_not_forwarded() {
+    let site = Site::lenient().await;
+    let script = r#"# Mailrook webmail rules
+require "fileinto";
+# rule: {"id":"blocked-senders","isEnabled":true,"conditions":[{"field":"from","operator":"is","value":"a@good.test"}]}
+if address :is "from" "a@good.test" { fileinto "Junk"; }
+"#;
+    let store = site.activate(script).await;
+    let forwarding = Forwarding {
+        targets: vec![Address::parse("x@elsewhere.test").unwrap()],
+        keep_copy: true,
+        ..Forwarding::default()
+    };
+    store.set_forwarding(site.account, forwarding, None).await.unwrap();
+    site.arrives("Junk", GOOD, "Ann <A@good.test>", "one").await;
+    assert_eq!(site.rig.queued().await, 0);
+    site.arrives("INBOX", GOOD, "b@good.test", "two").await;
+    assert_eq!(site.rig.queued().await, 1);
 }

@@ -45,8 +45,14 @@ pub(super) async fn expunge_in_steps(
     uids: Option<UidSet>,
 ) -> Result<ExpungeResult, CommandError> {
     let store = Arc::clone(&session.context.store);
+    let context = Arc::clone(&session.context);
     let selected = session.selected()?;
     let mailbox = selected.id;
+    if let Some(trainer) = context.trainer() {
+        trainer
+            .before_expunge(selected.account, Some(mailbox))
+            .await;
+    }
     let is_large = |messages: u64| messages > u64::from(STEP_MESSAGES);
     let mut steps: Vec<Option<UidSet>> = Vec::new();
     if let Some(uids) = &uids {

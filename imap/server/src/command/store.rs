@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use mailrook_bayes::UserMailAction;
+use mailrook_bayes::{UserMailAction, is_junk_keyword};
 use mailrook_imap_proto::{
     command::{SequenceBound, SequenceSet, StoreCommand},
     response::ImapResponseCode,
@@ -42,6 +42,10 @@ pub(crate) async fn run(session: &mut ImapSession, store: &StoreCommand) -> Comm
     if session.selected()?.read_only {
         return Err(read_only_reply().into());
     }
+    let (reported, junk) = match store.update {
+        FlagUpdate::Replace => Box::pin(reported_messages(session, store)).await?,
+        FlagUpdate::Add | FlagUpdate::Remove => (UidSet::new(), Flags::default()),
+    };
     let mut stored = StoreOutcome::default();
     let result = store_in_steps(session, store, &mut stored).await;
     let context = Arc::clone(&session.context);
@@ -51,7 +55,30 @@ pub(crate) async fn run(session: &mut ImapSession, store: &StoreCommand) -> Comm
         let (owner, mailbox) = (selected.account, selected.id);
         let (update, flags) = (store.update, &store.flags);
         let action = UserMailAction::Flagged { update, flags };
-        trainer.record_action(owner, mailbox, &stored.changed, action);
+        if flags.keywords.iter().any(is_junk_keyword) {
+            // A keyword that merely stays is no new report.
+            trainer.record_action(
+                owner,
+                mailbox,
+                &stored.changed.difference(&reported),
+                action,
+            );
+        } else {
+            // `FLAGS (\Deleted)` follows a COPY to Junk, and undoes nothing.
+            if !reported.is_empty() && !flags.system.contains(SystemFlags::DELETED) {
+                let removal = UserMailAction::Flagged {
+                    update: FlagUpdate::Remove,
+                    flags: &junk,
+                };
+                trainer.record_action(
+                    owner,
+                    mailbox,
+                    &stored.changed.intersection(&reported),
+                    removal,
+                );
+            }
+            trainer.record_action(owner, mailbox, &stored.changed, action);
+        }
         if user == owner && opens_one_message(store) {
             trainer.record_action(owner, mailbox, &stored.changed, UserMailAction::Read);
         }
@@ -72,6 +99,36 @@ pub(crate) async fn run(session: &mut ImapSession, store: &StoreCommand) -> Comm
         TaggedResponse::ok("conditional STORE failed for some messages")
             .with_code(ImapResponseCode::Modified(modified)),
     )
+}
+
+/// Returns the command's messages that have a keyword such as `$Junk`, and those keywords. Reads
+/// nothing in a mailbox without them.
+async fn reported_messages(
+    session: &mut ImapSession,
+    store: &StoreCommand,
+) -> Result<(UidSet, Flags), CommandError> {
+    let mailstore = Arc::clone(&session.context.store);
+    let selected = session.selected()?;
+    let mut junk = Flags {
+        system: SystemFlags::NONE,
+        keywords: selected.known_keywords.clone(),
+    };
+    junk.keywords.retain(is_junk_keyword);
+    let mut reported = UidSet::new();
+    if junk.keywords.is_empty() || !selected.rights.contains(Rights::WRITE) {
+        return Ok((reported, junk));
+    }
+    let (account, mailbox) = (selected.account, selected.id);
+    let uids = selected.resolve_existing(&store.set, store.by_uid);
+    for page in uid_pages(&uids, INDEX_PAGE) {
+        let entries = mailstore.index(account, mailbox, page, INDEX_PAGE).await?;
+        for entry in entries.unwrap_or_default() {
+            if entry.flags.keywords.iter().any(is_junk_keyword) {
+                reported.insert(entry.uid);
+            }
+        }
+    }
+    Ok((reported, junk))
 }
 
 /// Tries a silent STORE of one message without reading other sessions' changes first, on the

@@ -112,3 +112,21 @@ async fn appending_to_junk_teaches() {
         .await;
     learnt(&rig, &model, 1, 0).await;
 }
+
+#[tokio::test]
+async fn replacing_flags_undoes_only_a_report_by_keyword() {
+    let (rig, model, mut wire) = taught().await;
+    for (command, junk) in [
+        ("STORE 1:2 FLAGS ($Junk)", 2),
+        ("STORE 1 FLAGS (\\Flagged)", 1),
+        ("COPY 2:3 Junk", 2),
+        ("STORE 3 FLAGS (\\Flagged)", 2),
+        ("STORE 2:3 FLAGS (\\Deleted)", 2),
+        ("EXPUNGE", 2),
+    ] {
+        wire.play(&format!("C: a1 {command}\nS~ a1 OK ...")).await;
+        rig.context.trainer().unwrap().flush().await;
+        let stats = model.stats(Some(rig.account)).await.unwrap();
+        assert_eq!((stats.junk, stats.good), (junk, 0), "{command}");
+    }
+}

@@ -276,6 +276,11 @@ impl EmailSetter<'_> {
                 Some(_) => {}
             }
         }
+        if let Some(trainer) = &self.methods.trainer
+            && !known.is_empty()
+        {
+            trainer.before_expunge(self.account.id, None).await;
+        }
         let telltale = |(_, update): &(Change, EmailUpdate)| {
             let email = emails.get(&update.message)?;
             Some((update.message, TelltaleChange::of(email, update)))
