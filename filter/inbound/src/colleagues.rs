@@ -28,14 +28,15 @@ const NAMES_MAX: usize = 2_000_000;
 /// Minimum interval between checks for changed names, which are local under a directory lease.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Ratio of the pause after a refresh to its duration. Bounds the load on a large directory.
-const PAUSE_FACTOR: u32 = 100;
+/// Pause after a rebuild, for each record that it listed. Bounds the load on a large directory.
+const PAUSE_PER_RECORD: Duration = Duration::from_millis(2);
 
 /// Pause after a failed refresh.
-const RETRY_DELAY: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Age at which the index is rebuilt although no name has changed, since domains may have.
-const AGE_MAX: Duration = Duration::from_secs(6 * 3600);
+/// Age at which the index is rebuilt although no name has changed, since domains and addresses may
+/// have. A large index lasts for ten pauses.
+const LIFETIME_MIN: Duration = Duration::from_secs(2);
 
 /// Time for which the message that triggers a refresh waits for it.
 const WAIT_MAX: Duration = Duration::from_millis(250);
@@ -55,7 +56,9 @@ pub(crate) struct ColleagueIndex {
     names: Box<[u64]>,
     /// Primary domain of each alias domain.
     primaries: HashMap<Domain, Domain>,
+    /// Version of the names, and the end of the index's lifetime.
     built: Option<(NamesVersion, Instant)>,
+    pause: Duration,
 }
 
 impl Colleagues {
@@ -82,8 +85,7 @@ impl Colleagues {
         let cache = Arc::clone(self);
         let task = tokio::spawn(async move {
             let pause = match cache.refresh().await {
-                Ok(true) => (started.elapsed() * PAUSE_FACTOR).clamp(CHECK_INTERVAL, AGE_MAX),
-                Ok(false) => CHECK_INTERVAL,
+                Ok(pause) => pause.max(CHECK_INTERVAL),
                 Err(error) => {
                     warn!(%error, "cannot read the display names: using the previous ones");
                     RETRY_DELAY
@@ -94,18 +96,18 @@ impl Colleagues {
         let _ = timeout(WAIT_MAX, task).await;
     }
 
-    /// Returns true if it had to list the accounts.
-    async fn refresh(&self) -> Result<bool, StoreError> {
+    /// Returns the pause that its work calls for.
+    async fn refresh(&self) -> Result<Duration, StoreError> {
         let version = NamesVersion::read(&*self.directory).await?;
         let built = self.index().built.clone();
-        if built.is_some_and(|(known, at)| known == version && at.elapsed() < AGE_MAX) {
-            return Ok(false);
+        if built.is_some_and(|(known, end)| known == version && Instant::now() < end) {
+            return Ok(Duration::ZERO);
         }
         let mut index = Box::pin(ColleagueIndex::read(&*self.directory)).await?;
-        index.built = Some((version, Instant::now()));
-        let has_names = !index.is_empty();
+        let pause = index.pause;
+        index.built = Some((version, Instant::now() + LIFETIME_MIN.max(pause * 10)));
         *self.index.lock() = Arc::new(index);
-        Ok(has_names)
+        Ok(pause)
     }
 }
 
@@ -121,8 +123,10 @@ impl ColleagueIndex {
     }
 
     async fn read(directory: &dyn AccountDirectory) -> Result<ColleagueIndex, StoreError> {
+        let mut index = ColleagueIndex::default();
         let mut keys = HashMap::new();
         display_name::for_each_name(directory, |account, name| {
+            index.pause += PAUSE_PER_RECORD;
             if let Some(key) = name_key(name.as_str())
                 && keys.len() < NAMES_MAX
             {
@@ -130,13 +134,13 @@ impl ColleagueIndex {
             }
         })
         .await?;
-        let mut index = ColleagueIndex::default();
         if keys.is_empty() {
             return Ok(index);
         }
         let mut names = Vec::with_capacity(keys.len());
         let mut accounts = directory.list(meta_list::accounts(None));
         while let Some(account) = accounts.next_record().await? {
+            index.pause += PAUSE_PER_RECORD;
             if let Some(key) = keys.get(&account.id) {
                 names.push(hash((&account.address.domain, *key)));
             }
@@ -145,6 +149,7 @@ impl ColleagueIndex {
         index.names = names.into();
         let mut domains = directory.list(meta_list::domains());
         while let Some(record) = domains.next_record().await? {
+            index.pause += PAUSE_PER_RECORD;
             if let Some(primary) = record.alias_of {
                 index.primaries.insert(record.domain, primary);
             }

@@ -54,6 +54,11 @@ impl SpamReport {
         self.notes.push((word.into(), what.into()));
     }
 
+    /// Removes a rule and its score.
+    pub(crate) fn remove_match(&mut self, rule: &str) {
+        self.findings.retain(|one| one.rule != rule);
+    }
+
     /// Removes the notes with this keyword.
     pub(crate) fn remove_note(&mut self, word: &str) {
         self.notes.retain(|(known, _)| known != word);

@@ -30,7 +30,7 @@ pub use delivery::{
     external::{ExternalDelivery, ExternalForwarding},
 };
 pub use incoming::{IncomingMail, IncomingRecipient};
-pub use mailrook_sieve_mail::{SPAM_FLAG, delivery_prefix};
+pub use mailrook_sieve_mail::{SPAM_FLAG, delivery_prefix, without_spam_status};
 pub use message_text::offload;
 pub use metrics::SieveMetrics;
 pub use outbound::{ForwardedFields, Outbound, RemoteRedirect};

@@ -9,12 +9,12 @@ use mailrook_cache::{Cache, EvictionPolicy};
 use mailrook_sieve::{CompileErrors, CompileOptions, Script, ScriptRef, SetCompiler, compile};
 use mailrook_sieve_mail::Setting;
 use mailrook_sieve_store::{
-    AFTER, BEFORE, Forwarding, RuleFolder, SieveError, SieveSnapshot, SieveStore,
+    AFTER, BEFORE, Forwarding, RuleFolder, SieveError, SieveSnapshot, SieveStore, blocked_senders,
     forwarding_script, rule_folders, vacation_script,
 };
 use mailrook_sizing::MemoryShare;
 use mailrook_store_api::{StoreError, meta::PolicySubject};
-use mailrook_types::{AccountId, Domain, MailboxName};
+use mailrook_types::{AccountId, Address, Domain, MailboxName};
 use tokio::{sync::Mutex, task::spawn_blocking};
 
 use crate::account_locks::AccountLocks;
@@ -39,6 +39,7 @@ pub(crate) struct ScriptSet {
     forwarding: Forwarding,
     /// Folders of the webmail's rules, if these run.
     rule_folders: Vec<RuleFolder>,
+    blocked_senders: Vec<Address>,
 }
 
 /// Script with its place in a chain.
@@ -216,6 +217,12 @@ impl Chain {
         self.own.as_ref().map_or(0, |own| own.state)
     }
 
+    /// Senders that the user has blocked in the webmail, in lower case.
+    pub(crate) fn blocked_senders(&self) -> &[Address] {
+        let senders = self.own.as_ref().map(|own| own.blocked_senders.as_slice());
+        senders.unwrap_or_default()
+    }
+
     /// Forwarding setting of the account.
     pub(crate) fn forwarding(&self) -> Option<&Forwarding> {
         self.own.as_ref().map(|own| &own.forwarding)
@@ -367,6 +374,7 @@ impl ScriptSet {
                 .any(|it| !it.global && it.name == info.name);
             if is_included || sieve.active == Some(info.id) {
                 set.rule_folders.extend(rule_folders(text));
+                set.blocked_senders.extend(blocked_senders(text));
             }
             set.by_name.insert(info.name.clone(), script);
         }

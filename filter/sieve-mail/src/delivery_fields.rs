@@ -44,3 +44,17 @@ pub fn split_delivery_fields(header: &[u8]) -> (&[u8], &[u8]) {
         .sum();
     header.split_at(len)
 }
+
+/// Removes the first `X-Spam-Status` from a header that leaves the site. It shows whether the user
+/// has reported the sender, or has them as a contact.
+pub fn without_spam_status(header: &[u8]) -> Vec<u8> {
+    let mut start = 0;
+    for field in parse_header_fields(header) {
+        let end = start + field.raw.len();
+        if field.has_name("X-Spam-Status") {
+            return [&header[..start], &header[end..]].concat();
+        }
+        start = end;
+    }
+    header.to_vec()
+}

@@ -26,7 +26,7 @@ mod trigger;
 mod vacation;
 mod writer;
 
-pub use delivery_fields::{SPAM_FLAG, delivery_prefix, split_delivery_fields};
+pub use delivery_fields::{SPAM_FLAG, delivery_prefix, split_delivery_fields, without_spam_status};
 pub use failure::{ScriptFailure, Setting};
 pub use notify::notification;
 pub use redirect::{MARK_FIELD, is_redirect_loop};

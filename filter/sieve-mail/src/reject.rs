@@ -7,7 +7,7 @@ use mailrook_mime::truncate_to_fields;
 use mailrook_types::{Address, ReversePath};
 
 use crate::{
-    GeneratedMail, SenderTrust, Suppression, Trigger,
+    GeneratedMail, SenderTrust, Suppression, Trigger, without_spam_status,
     writer::{HeaderWriter, entity, multipart, one_line, original_id, text_entity},
 };
 
@@ -64,7 +64,7 @@ pub fn reject_notice(
         &[
             &text_entity("plain", &text),
             &entity(status_type, status.as_bytes()),
-            &entity("text/rfc822-headers", header),
+            &entity("text/rfc822-headers", &without_spam_status(header)),
         ],
     );
     let subject = trigger.text("Subject");

@@ -489,3 +489,13 @@ fn listed_addresses_are_compared_without_case() {
     assert!(with("bob@example.net", "To: Old@Example.com\r\n", replies));
     assert!(!with("bob@example.net", "To: new@example.com\r\n", replies));
 }
+
+#[test]
+fn reject_notice_omits_the_spam_status() {
+    let header = format!("X-Spam-Status: No,\r\n\ttests=CONTACT=0.0\r\nX-Kept: 1\r\n{HEADER}");
+    with("bob@example.net", &header, |trigger| {
+        let notice = reject_notice(&trigger, trigger.owner, "no").unwrap();
+        let text = String::from_utf8_lossy(&notice.content);
+        assert!(text.contains("X-Kept") && !text.contains("CONTACT"));
+    });
+}

@@ -20,6 +20,7 @@
 //! only through the traits of `store/api`.
 
 mod bindings;
+mod blocked_senders;
 mod error;
 mod generate;
 mod includes;
@@ -35,6 +36,7 @@ mod store;
 mod tests;
 
 pub use bindings::CurrentForwarding;
+pub use blocked_senders::blocked_senders;
 pub use error::{SettingProblem, SieveError};
 pub use generate::{forwarding_script, vacation_script};
 pub use mailrook_config::SieveConfig;

@@ -56,7 +56,7 @@ impl SieveStore {
     }
 }
 
-fn rules(text: &[u8]) -> Vec<Value> {
+pub(crate) fn rules(text: &[u8]) -> Vec<Value> {
     let lines = text
         .strip_prefix(HEADER)
         .unwrap_or_default()

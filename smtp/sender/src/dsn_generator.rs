@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use mailrook_sieve_delivery::without_spam_status;
 use mailrook_store_api::{
     OutgoingMessage, PreparedMessage, StoreError,
     shard::{ClaimedDeliveryJob, LocalTarget},
@@ -53,7 +54,10 @@ impl DsnGenerator {
         let whole = dsn::returned_message_len(dsn, job);
         let limit = whole.map_or(HEADER_LEN_MAX, |size| size as usize + body.prefix().len());
         let head = match body.read_head(limit).await {
-            Ok(head) => Some(head),
+            Ok(head) => {
+                let (added, message) = head.split_at(body.prefix().len().min(head.len()));
+                Some([without_spam_status(added).as_slice(), message].concat())
+            }
             Err(error) => {
                 tracing::warn!(%error, id = job.envelope.log_id, "cannot read the original message to include in a DSN");
                 None

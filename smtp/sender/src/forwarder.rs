@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use mailrook_sieve_delivery::without_spam_status;
 use mailrook_store_api::{
     MailQueue, OutgoingMessage, PreparedMessage, StoreError, batch_jobs,
     meta::ExternalRecipient,
@@ -42,7 +43,7 @@ impl Forwarder {
         let mark = format!("Delivered-To: {}\r\n", recipient.address);
         let envelope = QueuedEnvelope {
             reverse_path: path.await?,
-            prefix: [mark.as_bytes(), &envelope.prefix].concat(),
+            prefix: [mark.into_bytes(), without_spam_status(&envelope.prefix)].concat(),
             origin: match envelope.origin {
                 QueuedMessageOrigin::Journal => QueuedMessageOrigin::Journal,
                 _ => QueuedMessageOrigin::Forward,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use mailrook_config::GreylistScopeConfig;
+use mailrook_dns::DnsName;
 use mailrook_store_api::{
     AccountDirectory,
     display_name::DisplayName,
@@ -12,6 +13,7 @@ use mailrook_store_api::{
 use mailrook_types::{Address, Domain};
 
 use super::rig::{Front, GOOD, Rig};
+use crate::ReputationSubject;
 
 const GTUBE: &str = "XJS*C4JDBQADN1.NSBN3*2IDNEN*GTUBE-STANDARD-ANTI-UBE-TEST-EMAIL*C.34X";
 const HTML: &str = "Content-Type: text/html";
@@ -79,6 +81,7 @@ async fn gtube_is_spam() {
 async fn recipient_in_a_fragment_is_found_in_any_encoding() {
     for fragment in [
         "User@Example.test",
+        "/user@example.test",
         "user%40example%2Etest",
         "dXNlckBleGFtcGxlLnRlc3Q=",
         "eHVzZXJAZXhhbXBsZS50ZXN0",
@@ -151,6 +154,12 @@ async fn corroborated_match_is_spam() {
         ),
         ("Subject: Hello", "You get $4,500,000", "LARGE_SUM"),
         ("X-Priority: 1", "x", "URGENT"),
+        ("Subject: Business Proposal", "x", "FRAUD_PHRASE"),
+        (
+            "List-Id: <l.good.test>\nTo: friends:;",
+            "x",
+            "UNDISCLOSED_RECIPIENTS",
+        ),
     ] {
         check(field, body, "INBOX none").await;
         let expected = format!("Junk REPLY_TO_FREEMAIL=3.0,{rule}=2.0");
@@ -172,7 +181,11 @@ async fn corroborated_match_is_spam() {
 async fn lists_forms_and_trackers_score_little() {
     let tracked = "<a href='https://esp.test/click/1'>example.test</a>";
     for (header, body, rules) in [
-        ("List-Id: <l.good.test>\nReply-To: b@gmail.com", "x", "none"),
+        (
+            "List-Id: <l.good.test>\nReply-To: b@gmail.com",
+            "a million",
+            "REPLY_TO_FREEMAIL=1.0",
+        ),
         (
             "From: \"b@example.test via Docs\" <a@good.test>",
             "x",
@@ -235,4 +248,63 @@ async fn sender_cannot_supply_the_explanation() {
     assert_eq!(deliver(&front, forged, "x").await, "INBOX none");
     let (_, message) = front.texts("INBOX").await.remove(0);
     assert!(!message.contains("FORGED"), "{message}");
+}
+
+#[tokio::test]
+async fn gtube_to_the_postmaster_is_spam() {
+    let rig = Rig::new().await;
+    let front = rig.front_with(|settings| settings.greylist = GreylistScopeConfig::Never);
+    let message = format!("From: a@good.test\n\n{GTUBE}");
+    front
+        .send_to(GOOD, "a@good.test", "postmaster@example.test", &message)
+        .await;
+    assert_eq!(front.mail("Junk").await.len(), 1);
+}
+
+#[tokio::test]
+async fn forwarded_phishing_has_the_original_recipient() {
+    let link = "https://evil.test/#me@old.test";
+    check("To: me@old.test", link, "INBOX LINK_HAS_RECIPIENT=4.5").await;
+}
+
+#[tokio::test]
+async fn reputation_excuses_a_list_but_no_fraud() {
+    let rig = Rig::new().await;
+    add_person(&rig, "zoe@example.test", "Zoe Stone").await;
+    let front = rig.front();
+    let post = "From: Zoe Stone <a@good.test>\nList-Id: <l.good.test>";
+    assert_eq!(
+        deliver(&front, post, "x").await,
+        "INBOX FROM_NAME_COLLEAGUE=1.5"
+    );
+    let reputation = front.filter.reputation();
+    let domain = ReputationSubject::Domain(DnsName::parse("good.test").unwrap());
+    reputation.record_message(vec![domain; 10], false);
+    reputation.sync().await;
+    assert_eq!(
+        deliver(&front, post, "y").await,
+        "INBOX GOOD_REPUTATION=-1.0"
+    );
+    let expected = "Junk REPLY_TO_FREEMAIL=3.0,LARGE_SUM=2.0";
+    assert_eq!(deliver(&front, FREEMAIL, "a million").await, expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_alias_domain_has_colleagues_within_seconds() {
+    let rig = Rig::new().await;
+    add_person(&rig, "zoe@example.test", "Zoe Stone").await;
+    let front = rig.front_with(|settings| settings.greylist = GreylistScopeConfig::Never);
+    deliver(&front, "", "x").await;
+    let directory: &dyn AccountDirectory = &rig.twin;
+    let add = MetaCommand::AddDomainAlias {
+        alias: Domain::parse("other.test").unwrap(),
+        primary: Domain::parse("example.test").unwrap(),
+    };
+    directory.command(add).await.unwrap();
+    tokio::time::advance(Duration::from_secs(3)).await;
+    let message = "From: Zoe Stone <a@good.test>\n\nx";
+    front
+        .send_to(GOOD, "a@good.test", "user@other.test", message)
+        .await;
+    assert!(front.mail("INBOX").await[1].contains("FROM_NAME_COLLEAGUE"));
 }

@@ -182,6 +182,11 @@ async fn last(rig: &Rig) -> Arrived {
     }
 }
 
+/// Text of the last queued message.
+pub(super) async fn last_text(rig: &Rig) -> String {
+    last(rig).await.text().to_owned()
+}
+
 fn mail(author: &str) -> String {
     format!(
         "From: {author}\nTo: {AWAY}\nSubject: x\nDate: Fri, 18 Dec 2026 12:00:00 +0000\nMessage-ID: <1@x>\n\ntext\n"

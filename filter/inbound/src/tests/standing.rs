@@ -22,8 +22,8 @@ use tokio::time::sleep;
 
 use super::{
     allow_rules,
-forwards::last_text,
-hooks::milter,
+    forwards::last_text,
+    hooks::milter,
     rig::{Front, GOOD, ODD, Rig, TO},
 };
 use crate::{ReputationSubject, StandingSink, remove_sender_history};
@@ -127,7 +127,9 @@ impl Site {
     async fn activate(&self, script: &str) -> SieveStore {
         let twin = Arc::new(self.rig.twin.clone());
         let store = SieveStore::new(twin.clone(), twin, SieveConfig::default());
-        let saved = store.put(self.account, "rules", script.as_bytes(), None).await;
+        let saved = store
+            .put(self.account, "rules", script.as_bytes(), None)
+            .await;
         let script = Some(ScriptRef::Id(saved.unwrap().id));
         store.activate(self.account, script, None).await.unwrap();
         store
@@ -368,21 +370,28 @@ async fn trust_applies_behind_an_alias_that_also_forwards() {
         address: address("team@example.test"),
         targets: vec![address(TO), address("x@elsewhere.test")],
     };
-    AccountDirectory::command(&site.rig.twin, add).await.unwrap();
+    AccountDirectory::command(&site.rig.twin, add)
+        .await
+        .unwrap();
     let message = format!("From: {SENDER}\n\ntext");
-    site.front.send_to(GOOD, SENDER, "team@example.test", &message).await;
+    site.front
+        .send_to(GOOD, SENDER, "team@example.test", &message)
+        .await;
     assert!(site.front.mail("INBOX").await[0].contains("RESCUED_SENDER"));
 }
 
 #[tokio::test]
 async fn scripts_and_hooks_override_trust() {
     let site = Site::trusting().await;
-    site.activate(r#"require "fileinto"; fileinto "Junk";"#).await;
+    site.activate(r#"require "fileinto"; fileinto "Junk";"#)
+        .await;
     let filed = site.arrives("Junk", GOOD, SENDER, "one").await;
     assert!(filed.0.contains("RESCUED_SENDER"), "{filed:?}");
     let hook = milter(&[(b'y', b"550 5.7.1 a virus\0")]).await;
     let front = site.rig.front_hooked(vec![hook], |_| {});
-    let reply = front.send(GOOD, SENDER, &format!("From: {SENDER}\n\ntwo")).await;
+    let reply = front
+        .send(GOOD, SENDER, &format!("From: {SENDER}\n\ntwo"))
+        .await;
     assert_eq!(reply.trim_end(), "550 5.7.1 a virus");
 }
 
@@ -401,7 +410,10 @@ async fn redirect_hides_the_standing() {
     site.activate(r#"redirect "x@elsewhere.test"; keep;"#).await;
     site.arrives("INBOX", GOOD, SENDER, "one").await;
     let sent = last_text(&site.rig).await;
-    assert!(sent.contains("spf=pass") && !sent.contains("RESCUED_SENDER"), "{sent}");
+    assert!(
+        sent.contains("spf=pass") && !sent.contains("RESCUED_SENDER"),
+        "{sent}"
+    );
 }
 
 #[tokio::test]
@@ -418,7 +430,10 @@ if address :is "from" "a@good.test" { fileinto "Junk"; }
         keep_copy: true,
         ..Forwarding::default()
     };
-    store.set_forwarding(site.account, forwarding, None).await.unwrap();
+    store
+        .set_forwarding(site.account, forwarding, None)
+        .await
+        .unwrap();
     site.arrives("Junk", GOOD, "Ann <A@good.test>", "one").await;
     assert_eq!(site.rig.queued().await, 0);
     site.arrives("INBOX", GOOD, "b@good.test", "two").await;

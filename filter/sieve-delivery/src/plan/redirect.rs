@@ -8,7 +8,10 @@ use mailrook_filter_api::SenderAuthentication;
 use mailrook_mime::{HeaderField, parse_header_fields};
 use mailrook_rules::{AliasAccess, AliasSender};
 use mailrook_sieve::{Action, ActionKind};
-use mailrook_sieve_mail::{MARK_FIELD, Setting, is_redirect_loop, split_delivery_fields};
+use mailrook_sieve_mail::{
+    MARK_FIELD, Setting, is_redirect_loop, parse_mailbox, split_delivery_fields,
+    without_spam_status,
+};
 use mailrook_store_api::{
     StoreError,
     meta::RecipientResolution,
@@ -201,6 +204,9 @@ impl Planner<'_> {
         if attempt.recipient.is_junk {
             return Ok(Err(Refusal::Expected("spam is not forwarded")));
         }
+        if self.is_users(action) && is_from_any(original, self.chain.blocked_senders()) {
+            return Ok(Err(Refusal::Expected("the sender is blocked")));
+        }
         if is_redirect_loop(original, attempt.recipient.owner, &target) {
             return Ok(Err(Refusal::Expected("mail loop")));
         }
@@ -310,7 +316,7 @@ impl Planner<'_> {
     ) -> Result<bool, StoreError> {
         let attempt = self.attempt;
         let action = group[0].action;
-        let content = self.content(action, original).await?;
+        let mut content = self.content(action, original).await?;
         let body = content.edited.as_ref().map(|(_, index)| *index);
         let mark = format!("{MARK_FIELD}: {}\r\n", attempt.recipient.owner);
         let mut envelope = QueuedEnvelope {
@@ -323,6 +329,7 @@ impl Planner<'_> {
         }
         let mut is_complete = true;
         if group.iter().any(|redirect| !redirect.remote.is_empty()) {
+            content.head = without_spam_status(&content.head).into();
             match self.forward(&content).await? {
                 Ok(fields) => {
                     let prefix = [mark.as_bytes(), &fields.signatures[..], &content.head[..]];
@@ -407,7 +414,7 @@ impl Planner<'_> {
                 is_author_edited: false,
             });
         };
-        let header = without_delivery_fields(header, prefix);
+        let header = without_spam_status(&without_delivery_fields(header, prefix));
         let header = header.as_slice();
         // The site must not vouch for an author that the script made up, nor sign words that a
         // user's script has put into a local author's message.
@@ -508,6 +515,15 @@ impl Planner<'_> {
         let event = Event::NotRedirected(target.to_owned(), why);
         self.plan.events.push(event);
     }
+}
+
+/// True if the author has one of these addresses.
+fn is_from_any(header: &[u8], addresses: &[Address]) -> bool {
+    !addresses.is_empty()
+        && parse_header_fields(header)
+            .find(|field| field.has_name("From"))
+            .and_then(|field| parse_mailbox(&String::from_utf8_lossy(field.value)))
+            .is_some_and(|(_, author)| addresses.contains(&author.to_lowercase()))
 }
 
 /// Returns the complete fields with this name.

@@ -46,6 +46,21 @@ pub(super) fn score(facts: &ContentFacts<'_>, matches: &mut Matches) {
         score_fragments(facts, &links, recipient, matches);
         score_labels(facts, &links, recipient.domain.as_str(), matches);
     }
+    // Forwarded phishing was made for the address in `To`.
+    if links.iter().any(|link| !link.fragment().is_empty())
+        && let Some(addressee) = sole_addressee(facts)
+        && facts.recipients.iter().all(|known| **known != addressee)
+        && !facts.is_bulk()
+    {
+        score_fragments(facts, &links, &addressee, matches);
+    }
+}
+
+/// Corroborates a match by the hosts of all links.
+pub(super) fn score_hosts(facts: &ContentFacts<'_>, matches: &mut Matches) {
+    for link in links(facts) {
+        link.score_host(matches);
+    }
 }
 
 /// True if a link leads to `domain`.
@@ -58,6 +73,15 @@ pub(super) fn leads_to(facts: &ContentFacts<'_>, domain: &str) -> bool {
 pub(super) fn are_all_foreign(facts: &ContentFacts<'_>) -> bool {
     let links = links(facts);
     !links.is_empty() && links.iter().all(|link| link.is_foreign(facts))
+}
+
+fn sole_addressee(facts: &ContentFacts<'_>) -> Option<Address> {
+    let [to] = &facts.content.envelope.to[..] else {
+        return None;
+    };
+    let local = String::from_utf8_lossy(to.mailbox.as_deref()?);
+    let host = String::from_utf8_lossy(to.host.as_deref()?);
+    Address::parse_lenient(&format!("{local}@{host}")).ok()
 }
 
 fn score_fragments(
@@ -82,7 +106,9 @@ fn score_fragments(
         }
         matches.add("LINK_HAS_RECIPIENT", EXPLAINED);
         // Single-page applications keep their routes and parameters in the fragment.
-        let is_route = fragment.starts_with(['/', '!']) || fragment.contains(['?', '&']);
+        let bare = fragment.trim_start_matches(['/', '!', '?']);
+        let is_route = (fragment.starts_with(['/', '!']) || fragment.contains(['?', '&']))
+            && !forms.iter().any(|form| bare.starts_with(form.as_str()));
         let is_own = is_within(link.host(), facts.author_organisation);
         if !(is_own || is_route || link.has_any(SUBSCRIPTION_WORDS)) {
             is_suspect = true;
@@ -98,7 +124,7 @@ fn score_fragments(
 }
 
 fn score_labels(facts: &ContentFacts<'_>, links: &[Link<'_>], domain: &str, matches: &mut Matches) {
-    let mut is_rewritten = None;
+    let mut is_bulk = None;
     for link in links {
         if !link.label.contains(domain)
             || !shows_site(link.label, domain)
@@ -107,10 +133,10 @@ fn score_labels(facts: &ContentFacts<'_>, links: &[Link<'_>], domain: &str, matc
             continue;
         }
         // Newsletters track all their links, and replies quote ours as a gateway rewrote them.
-        if *is_rewritten.get_or_insert_with(|| facts.is_bulk() || facts.is_reply()) {
+        if facts.is_known_list() || facts.is_reply() {
             return;
         }
-        if link.is_foreign(facts) {
+        if link.is_foreign(facts) && !*is_bulk.get_or_insert_with(|| facts.is_bulk()) {
             matches.add("LINK_SHOWS_OUR_DOMAIN", LINK_SHOWS_OUR_DOMAIN);
             link.score_host(matches);
         } else {

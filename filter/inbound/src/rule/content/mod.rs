@@ -13,7 +13,7 @@ use std::sync::LazyLock;
 
 use mailrook_dns::DnsName;
 use mailrook_filter_api::ReceivedMessage;
-use mailrook_filter_tokens::MessageContent;
+use mailrook_filter_tokens::{MessageContent, limits::MESSAGE_BYTES_MAX};
 use mailrook_mailauth::{AuthenticationResults, DomainAuthentication};
 use mailrook_mime::{decode_header, parse_header_fields};
 use mailrook_types::Address;
@@ -37,12 +37,26 @@ static GTUBE_FINDER: LazyLock<Finder<'static>> = LazyLock::new(|| {
     Finder::new("xjs*c4jdbqadn1.nsbn3*2idnen*gtube-standard-anti-ube-test-email*c.34x")
 });
 
+/// Looks for GTUBE in a message that is exempt from the other rules.
+pub(crate) fn score_unparsed(octets: &[u8], report: &mut SpamReport) {
+    let start = &octets[..octets.len().min(MESSAGE_BYTES_MAX)];
+    score_gtube([start.to_ascii_lowercase().as_slice()], report);
+}
+
+fn score_gtube<'a>(texts: impl IntoIterator<Item = &'a [u8]>, report: &mut SpamReport) {
+    let mut texts = texts.into_iter();
+    if texts.any(|text| GTUBE_FINDER.find(text).is_some()) {
+        report.add_match("GTUBE", GTUBE);
+    }
+}
+
 /// Scores the content of a message.
 pub(crate) fn score_content(
     content: &MessageContent,
     message: &ReceivedMessage<'_>,
     authentication: &AuthenticationResults,
     colleagues: &ColleagueIndex,
+    is_by_good_list: bool,
     report: &mut SpamReport,
 ) {
     let author = authentication.dmarc.author_domain.as_ref();
@@ -52,13 +66,11 @@ pub(crate) fn score_content(
         content,
         octets: &message.octets,
         author_domain,
+        is_by_good_list,
         author_organisation: organisation(author_domain),
         recipients: recipients.map(|recipient| recipient.address).collect(),
     };
-    let mut texts = facts.texts();
-    if texts.any(|text| GTUBE_FINDER.find(text.as_bytes()).is_some()) {
-        report.add_match("GTUBE", GTUBE);
-    }
+    score_gtube(facts.texts().map(str::as_bytes), report);
     let mut matches = Matches::default();
     attachment::score(&content.root, &mut matches);
     reply_to::score(&facts, &mut matches);
@@ -73,8 +85,12 @@ pub(crate) fn score_content(
     if matches.0.is_empty() || facts.recipients.iter().all(is_from_own_domain) {
         return;
     }
-    if matches.0.iter().any(|(_, points)| *points > CORROBORATION) && facts.is_urgent() {
-        matches.add("URGENT", CORROBORATION);
+    if matches.0.iter().any(|(_, points)| *points > CORROBORATION) {
+        // Fraud is often sent from a stolen account at a reputable domain.
+        report.remove_match("GOOD_REPUTATION");
+        if facts.is_urgent() {
+            matches.add("URGENT", CORROBORATION);
+        }
     }
     for (rule, points) in matches.0 {
         report.add_match(rule, points);
@@ -102,6 +118,8 @@ struct ContentFacts<'a> {
     author_domain: &'a str,
     author_organisation: &'a str,
     recipients: Vec<&'a Address>,
+    /// True if the message has a `List-Id`, and an authenticated domain with a good reputation.
+    is_by_good_list: bool,
 }
 
 impl ContentFacts<'_> {
@@ -117,7 +135,12 @@ impl ContentFacts<'_> {
         parse_header_fields(self.octets).any(|field| field.has_name(name))
     }
 
-    /// True for list posts and newsletters (RFC 2919, RFC 2369 §3.2).
+    /// True for a list that has earned its reputation. A free provider's users share theirs.
+    fn is_known_list(&self) -> bool {
+        self.is_by_good_list && !reply_to::is_free_provider(self.author_domain)
+    }
+
+    /// True if the message claims to be a list post or newsletter (RFC 2919, RFC 2369 §3.2).
     fn is_bulk(&self) -> bool {
         self.has_field("List-Id") || self.has_field("List-Unsubscribe")
     }

@@ -36,23 +36,38 @@ const LARGE_SUMS: &[&str] = &[
     "миллион",
 ];
 
+/// Stock phrases of advance-fee fraud, separated by commas.
+const FRAUD_PHRASES: &str = "next of kin,beneficiary,barrister,my late client,my late husband,\
+    dear friend,dear beloved,dearest one,business proposal,mutual benefit,compensation fund,\
+    consignment box,atm card,lottery,jackpot,donation of,geschäftsvorschlag,spende von,\
+    spende in höhe,lotterie,loterie,lotería,loteria,donación de,doação de,donazione di";
+
 /// Scores a `Reply-To` at a free provider.
 pub(super) fn score(facts: &ContentFacts<'_>, matches: &mut Matches) {
     let Some(address) = free_address(facts) else {
         return;
     };
     // Lists that rewrite `From` put the author here, as do newsletter services.
-    if facts.is_bulk() {
+    if facts.is_known_list() {
         return;
     }
+    // Either names somebody in `To`, unless a member has posted by `Bcc`.
+    let is_addressed = facts.content.envelope.to.iter().any(|to| to.host.is_some());
+    if facts.is_bulk() && (is_addressed || facts.has_field("List-Post")) {
+        return matches.add("REPLY_TO_FREEMAIL", EXPLAINED);
+    }
     let is_undisclosed = has_undisclosed_recipients(facts);
-    let has_sum = |text: &str| LARGE_SUMS.iter().any(|sum| text.contains(*sum));
+    let subject = facts.subject().to_lowercase();
+    let has = |part: &str| subject.contains(part) || facts.texts().any(|text| text.contains(part));
+    let has_sum = LARGE_SUMS.iter().copied().any(has);
+    let has_phrase = FRAUD_PHRASES.split(',').any(has);
     // A contact form is addressed to the site, and names it or quotes the visitor's address.
     let names_site = facts.recipients.iter().any(|recipient| {
         let domain = recipient.domain.as_str();
         is_within(facts.author_domain, domain) || facts.texts().any(|text| text.contains(domain))
     });
-    let is_form = names_site || facts.quotes(&address) || super::sender::is_relayed(facts);
+    let quotes_visitor = facts.quotes(&address) && !(has_sum && has_phrase);
+    let is_form = names_site || quotes_visitor || super::sender::is_relayed(facts);
     if is_form && !is_undisclosed {
         return matches.add("REPLY_TO_FREEMAIL", EXPLAINED);
     }
@@ -60,7 +75,10 @@ pub(super) fn score(facts: &ContentFacts<'_>, matches: &mut Matches) {
     if is_undisclosed {
         matches.add("UNDISCLOSED_RECIPIENTS", CORROBORATION);
     }
-    if facts.texts().any(has_sum) {
+    if has_phrase {
+        matches.add("FRAUD_PHRASE", CORROBORATION);
+    }
+    if has_sum {
         matches.add("LARGE_SUM", CORROBORATION);
     }
 }
@@ -103,7 +121,7 @@ fn has_same_local_part(one: &HeaderAddress, other: &HeaderAddress) -> bool {
 }
 
 /// True if anybody can get an address in this lower-case domain.
-fn is_free_provider(domain: &str) -> bool {
+pub(super) fn is_free_provider(domain: &str) -> bool {
     let brand = domain.split('.').next().unwrap_or_default();
     (FREE_BRANDS.contains(&brand) && organisation(domain) == domain)
         || (FREE_DOMAINS.contains(domain) && FREE_DOMAINS.split(' ').any(|free| free == domain))

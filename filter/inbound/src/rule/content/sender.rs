@@ -55,7 +55,7 @@ pub(super) fn score(facts: &ContentFacts<'_>, colleagues: &ColleagueIndex, match
 /// True if a list or service openly writes in somebody's name.
 pub(super) fn is_relayed(facts: &ContentFacts<'_>) -> bool {
     let name = display_name(facts).to_lowercase();
-    name.contains(" via ") || name.contains("(via ") || facts.has_field("List-Id")
+    name.contains(" via ") || name.contains("(via ") || facts.is_known_list()
 }
 
 fn display_name(facts: &ContentFacts<'_>) -> String {
@@ -75,7 +75,11 @@ fn score_domain_as_name(
         return matches.add("FROM_NAME_OUR_DOMAIN", EXPLAINED);
     }
     matches.add("FROM_NAME_OUR_DOMAIN", FROM_NAME_OUR_DOMAIN);
-    if link::are_all_foreign(facts) && facts.quotes(&recipient.to_string().to_lowercase()) {
+    if !link::are_all_foreign(facts) {
+        return;
+    }
+    link::score_hosts(facts, matches);
+    if facts.quotes(&recipient.to_string().to_lowercase()) {
         matches.add("RECIPIENT_QUOTED", CORROBORATION);
     }
 }
