@@ -11,7 +11,11 @@ use std::{
 };
 
 use mailrook_net::BlockingPool;
-use mailrook_store_api::{AccountDirectory, StoreError};
+use mailrook_store_api::{
+    AccountDirectory, DirectoryCalls, StoreError,
+    meta::meta_query,
+    shared_state::{Codec, Setting},
+};
 use mailrook_types::{AccountId, Feature, Timestamp};
 use parking_lot::Mutex;
 use tokio::time::sleep;
@@ -24,6 +28,10 @@ use crate::{
 
 /// Interval at which a node asks the directory if it may offer SCRAM.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// True once all logins could use SCRAM. Until then, a site that was upgraded with imported hashes,
+/// or that has proxied logins, keeps it off. Afterwards, no import turns it off.
+const SCRAM_OFFERED: Setting<'static, bool> = Setting::new("scram-offered", Codec::JSON);
 
 /// Per-node state for passwords from other servers. The default has no back-end or LDAP client.
 #[derive(Default)]
@@ -93,8 +101,12 @@ impl ForeignPasswords {
         renewals.entry(account).or_default().try_spend(now);
     }
 
-    /// True if the site has passwords checked in LDAP or at a back end, which needs the plaintext.
-    /// SCRAM is then not offered by default: clients choose it before they send the user name.
+    /// True if SCRAM is offered, given `login.scram`. Clients choose it before they send the user name.
+    pub fn offers_scram(&self, configured: Option<bool>) -> bool {
+        configured.unwrap_or_else(|| !self.needs_plaintext())
+    }
+
+    /// True with LDAP or proxied logins, and while passwords from before the offer of SCRAM remain.
     pub fn needs_plaintext(&self) -> bool {
         self.ldap.is_some() || self.needs_plaintext.load(Ordering::Relaxed)
     }
@@ -126,9 +138,21 @@ impl ForeignPasswords {
             }
             self.has_level.store(true, Ordering::Relaxed);
         }
-        let backends = directory.backends().await?;
-        Ok(backends
-            .iter()
-            .any(|of| of.is_in_use() && of.backend.takes_logins()))
+        let was_offered = SCRAM_OFFERED.get(directory).await? == Some(true);
+        let mut is_offered = !directory
+            .read(meta_query::needs_plaintext_passwords())
+            .await?;
+        if was_offered && !is_offered {
+            let backends = directory.backends().await?;
+            is_offered = !backends
+                .iter()
+                .any(|of| of.is_in_use() && of.backend.takes_logins());
+        }
+        if is_offered != was_offered
+            && let Err(error) = SCRAM_OFFERED.put(directory, Some(&is_offered)).await
+        {
+            tracing::debug!(%error, "cannot record whether SCRAM is offered");
+        }
+        Ok(!is_offered)
     }
 }

@@ -353,11 +353,33 @@ async fn imported_hash_logs_in_only_while_its_account_is_enabled() {
 #[tokio::test]
 async fn site_and_not_an_imported_hash_decides_about_scram() {
     for (home, by_default) in [(AccountHome::Here, true), (at_old(), false)] {
-        let mut site = Site::with_ann(import_hash("main", HASH).ok(), home).await;
+        let mut site = Site::new().await;
+        assert!(site.offers_scram().await);
+        let account = NewAccount {
+            address: address(ANN),
+            credential: import_hash("main", HASH).ok(),
+            quota_storage_bytes: None,
+            quota_messages: None,
+        };
+        change(
+            &site.cluster,
+            MetaCommand::AddAccountWithHome { account, home },
+        )
+        .await;
         assert_eq!(site.offers_scram().await, by_default);
         Arc::make_mut(&mut site.services.config).scram = Some(!by_default);
         assert_eq!(site.offers_scram().await, !by_default);
     }
+}
+
+#[tokio::test]
+async fn upgraded_site_offers_scram_only_when_its_hashes_are_gone() {
+    let site = Site::with_ann(import_hash("main", HASH).ok(), AccountHome::Here).await;
+    assert!(!site.offers_scram().await);
+    assert_eq!(site.log_in(Imap, "ﬁle").await, Ok(()));
+    assert!(site.offers_scram().await);
+    let stored = site.cluster.text_setting("scram-offered").await.unwrap();
+    assert_eq!(stored.as_deref(), Some("true"));
 }
 
 #[tokio::test]
@@ -456,6 +478,7 @@ async fn wrong_guesses_are_throttled_while_the_back_end_is_down() {
 async fn a_password_is_still_learned_after_the_cutover() {
     let site = Site::with_ann(None, at_old()).await;
     site.cut_over().await;
+    assert!(!site.offers_scram().await);
     let remove = || MetaCommand::RemoveBackend("old".to_owned());
     let reply = site.cluster.command(remove()).await.unwrap();
     assert!(matches!(reply, MetaReply::Refused(why) if why.to_string().contains(ANN)));

@@ -221,8 +221,7 @@ impl LoginServices {
         bindings: &ChannelBindings,
         password_permitted: bool,
     ) -> impl Iterator<Item = &'static str> + use<> {
-        let needs_plaintext = self.foreign_passwords.needs_plaintext();
-        let offers_scram = self.config.scram.unwrap_or(!needs_plaintext);
+        let offers_scram = self.foreign_passwords.offers_scram(self.config.scram);
         Mechanism::offered(bindings, self.tokens.is_some())
             .filter(move |mechanism| offers_scram || !mechanism.is_scram())
             .map(Mechanism::name)

@@ -33,6 +33,10 @@ use super::{
 /// room for logins in the hashing pool.
 const CONCURRENCY: usize = 8;
 
+/// Note on the first imported hash of a request, while SCRAM is offered.
+const SCRAM_NOTE: &str = "no imported hash works with SCRAM, which this site offers: if clients \
+    prefer it, set `login.scram = false` and restart, until each user has logged in once";
+
 /// Directory commands that import one account, and a description of their effect.
 struct ImportPlan {
     commands: Vec<MetaCommand>,
@@ -73,9 +77,23 @@ impl RequestHandler {
             outcome
                 .unwrap_or_else(|why| ImportOutcome::noted(ImportResult::Failed, why.to_string()))
         };
+        let mut has_hash = Vec::new();
+        for account in &accounts {
+            has_hash.push(matches!(account.password, Some(ImportedSecret::Hash(_))));
+        }
         let outcomes = stream::iter(accounts).map(import).buffered(concurrency);
+        let mut outcomes: Vec<ImportOutcome> = outcomes.collect().await;
+        let first = outcomes
+            .iter()
+            .zip(has_hash)
+            .position(|(outcome, has_hash)| {
+                has_hash && matches!(outcome.result, ImportResult::Added | ImportResult::Updated)
+            });
+        if let Some(at) = first.filter(|_| self.host.offers_scram()) {
+            outcomes[at].notes.push(SCRAM_NOTE.to_owned());
+        }
         Ok(AdminReply::AccountsImported {
-            imported_accounts: outcomes.collect().await,
+            imported_accounts: outcomes,
         })
     }
 

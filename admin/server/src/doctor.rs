@@ -16,7 +16,7 @@ use mailrook_store_api::{
     DirectoryCalls,
     meta::{RecipientResolution, meta_query},
 };
-use mailrook_types::{Address, Domain};
+use mailrook_types::{Address, Domain, Feature};
 
 use super::request_handler::{AdminError, AdminResult, PAGE, RequestHandler};
 
@@ -110,11 +110,32 @@ impl RequestHandler {
                     findings.extend(quotas.and_then(|quotas| quotas.finding(hostname)));
                     findings.extend(self.local_mail(hostname, examined.local_mail_to).await?);
                     findings.extend(self.examine_postmaster(hostname).await?);
+                    findings.extend(self.examine_scram(hostname).await?);
                 }
                 findings
             }
         };
         Ok(AdminReply::Findings { findings })
+    }
+
+    /// Warns if SCRAM is offered although some users cannot log in with it.
+    async fn examine_scram(&self, hostname: &Domain) -> Result<Option<Finding>, AdminError> {
+        let is_broken = self.host.offers_scram()
+            && self
+                .mailstore
+                .has_feature(Feature::ForeignPasswords)
+                .await?
+            && self
+                .directory
+                .read(meta_query::needs_plaintext_passwords())
+                .await?;
+        let found = "SCRAM is offered, but fails for users whose password is an imported hash, or \
+                     is checked by another server.";
+        let advice = "Set `login.scram = false` on every node and restart, or switch their clients \
+                      to PLAIN. A user's first login replaces an imported hash.";
+        Ok(is_broken.then(|| {
+            Finding::new(Severity::Warning, "node", hostname, found.to_owned()).with_advice(advice)
+        }))
     }
 
     /// Compares the records that a domain should publish with the DNS.

@@ -95,7 +95,8 @@ pub use node_addresses::{NODE_ADDRESSES_TICK, NodeAddresses};
 pub use node_name::find_node;
 pub use queue::{
     HOLD_REVIEW_TICK, ShardQueueSummaries, expiring_hold_problems, is_expiry_announced,
-    quarantine_problem, queue_status, undeliverable_backlog, undeliverable_totals,
+    postmaster_problem, quarantine_problem, queue_status, undeliverable_backlog,
+    undeliverable_totals,
 };
 pub use quota::{QUOTA_SWEEP_TICK, QuotaSummary, QuotaSweeper, quota_summary};
 pub use records::{PublicSite, mx_hosts};

@@ -2,15 +2,18 @@
 //!
 //! Any node may handle an admin request, so each publishes its own in the directory.
 
-use std::{collections::HashSet, time::Duration};
+use std::{
+    collections::{BTreeSet, HashSet},
+    time::Duration,
+};
 
 use mailrook_config::Config;
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
-    meta::{NodeState, PolicyKey, PolicyKind, PolicySubject, meta_list},
+    meta::{NodeState, POLICY_BYTES_MAX, PolicyKey, PolicyKind, PolicySubject, meta_list},
     policies::{self, Policy},
 };
-use mailrook_types::{Address, Domain, Feature};
+use mailrook_types::{Address, AddressPattern, Domain, Feature, RewriteTarget};
 use serde::{Deserialize, Serialize};
 
 use crate::request_handler::{AdminError, RequestHandler};
@@ -30,6 +33,9 @@ pub struct NodeAddresses {
     pub masters: Vec<Address>,
     /// `local.mail_to`.
     pub local_mail_to: Option<Address>,
+    /// Addresses that `[[rewrite]]` rules name. Version 0.3.0 ignores them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rewritten: Vec<Address>,
 }
 
 impl Policy for NodeAddresses {
@@ -39,11 +45,21 @@ impl Policy for NodeAddresses {
 impl NodeAddresses {
     /// Returns the addresses in a node's configuration.
     pub fn of(config: &Config) -> NodeAddresses {
+        let mut rewritten = BTreeSet::new();
+        for rule in &config.rewrite {
+            if let AddressPattern::Address(from) = &rule.from {
+                rewritten.insert(from.clone());
+            }
+            if let RewriteTarget::Address(to) = &rule.to {
+                rewritten.insert(to.clone());
+            }
+        }
         NodeAddresses {
             node: config.cluster.name.to_ascii_lowercase(),
             hostname: config.hostname.clone(),
             masters: config.login.masters.clone(),
             local_mail_to: config.local.mail_to.clone(),
+            rewritten: Vec::from_iter(rewritten),
         }
     }
 
@@ -83,7 +99,13 @@ impl RequestHandler {
         {
             return Ok(());
         }
-        let (directory, own) = (&*self.directory, self.host.site_addresses());
+        let (directory, mut own) = (&*self.directory, self.host.site_addresses());
+        // An oversized record would leave the masters unpublished.
+        let mut bytes = 0;
+        own.rewritten.retain(|address| {
+            bytes += address.to_string().len();
+            bytes <= POLICY_BYTES_MAX / 2
+        });
         // Read first, so that the node of every record is in the list unless it has left.
         let published = policies::list::<NodeAddresses>(directory, None).await?;
         let mut nodes = directory.list(meta_list::nodes()).all().await?;

@@ -117,7 +117,12 @@ pub trait ServerHost: Send + Sync + 'static {
             hostname,
             masters: Vec::new(),
             local_mail_to: None,
+            rewritten: Vec::new(),
         }
+    }
+    /// True if this node offers SCRAM to clients.
+    fn offers_scram(&self) -> bool {
+        false
     }
     /// Returns `login.default_domain`.
     fn login_domain(&self) -> Option<Domain> {

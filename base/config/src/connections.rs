@@ -124,7 +124,7 @@ settings! {
         /// Offers [SCRAM](../guides/accounts/logins.md#scram-problems) to clients.
         #[serde(skip_serializing_if = "Option::is_none")]
         scram: Option<bool>, boolean, agree(Clients), example(false),
-            default_is("`true`, except with `[ldap]` or proxied logins");
+            default_is("automatic");
         /// Time for which a verified password is cached, which avoids hashing it on every login.
         cache_lifetime: TimeSpan = "1h", span("0s", "7d");
         /// Maximum number of entries in the password cache.

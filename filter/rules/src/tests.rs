@@ -362,3 +362,15 @@ async fn change_reads_one_rule_and_equals_a_reload() {
         }
     }
 }
+
+#[test]
+fn nested_senders_keep_their_format() {
+    use mailrook_store_api::meta::{PolicyKey, PolicyKind};
+    let senders = NestedSenders(AliasSenders {
+        local: true,
+        ..AliasSenders::default()
+    });
+    let key = PolicyKey::of(PolicyKind(31), PolicySubject::Alias(address("all@a.test")));
+    let golden = br#"{"local":true,"members":false,"patterns":[]}"#;
+    assert_eq!(policies::put(key, &senders).value.unwrap(), golden);
+}

@@ -608,6 +608,11 @@ impl ServerHost for RunningServer {
         NodeAddresses::of(&self.config.read())
     }
 
+    fn offers_scram(&self) -> bool {
+        self.foreign_passwords
+            .offers_scram(self.config.read().login.scram)
+    }
+
     fn login_domain(&self) -> Option<Domain> {
         self.config.read().login.default_domain.clone()
     }

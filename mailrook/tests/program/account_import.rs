@@ -50,6 +50,7 @@ fn imported_password_hashes_log_in_and_reimport_keeps_later_changes() {
 
     let (code, report) = import(&dev, &format!("a@elsewhere.test\n{SAMPLES}"), &[]);
     assert_eq!((code, &report["counts"]["added"]), (1, &json!(44)));
+    assert!(report.to_string().contains("login.scram"), "{report}");
     assert_eq!(report["items"][0]["result"], "failed");
     let with_fields = account("with-fields@example.test");
     assert_eq!(with_fields["quota_bytes"], 2u64 << 30);

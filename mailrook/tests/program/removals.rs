@@ -164,9 +164,25 @@ fn postmaster_mail_never_passes_to_the_next_account() {
         "account remove alice@b.test --yes",
         &["no account gets the mail for", "postmaster@b.test"],
     );
+    let is_reported = || {
+        node.run(&["status", "--json"])
+            .1
+            .contains("Mail waits in the queue")
+    };
+    assert!(!is_reported());
     send(node, "abuse@b.test");
     until("the deferral", || {
         check(node, "queue list --json", 0, &["has no recipient"])
+    });
+    assert!(is_reported());
+    says("alias add postmaster@example.test bob@b.test", &[]);
+    says("queue flush", &[]);
+    assert!(!is_reported());
+    until("the delivery", || {
+        let shown = node.json(&["account", "show", "bob@b.test", "--json"])?;
+        (shown["usage"]["messages"] == 1)
+            .then_some(())
+            .ok_or(shown.to_string())
     });
 }
 

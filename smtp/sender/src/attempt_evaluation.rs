@@ -12,6 +12,7 @@ use mailrook_types::{Address, Timestamp};
 use crate::{
     AttemptResults, DeliveryDiagnostic, DeliveryResult, QueueRunnerSettings,
     failure_rule::{FailureAction, LastResort, dsn_address, failure_action},
+    vacant_postmaster::{awaits_postmaster, is_vacancy},
 };
 
 /// Time after which an explicitly requested delay DSN is sent, if delay DSNs are disabled by
@@ -117,7 +118,12 @@ pub fn evaluate_attempt(
         },
     };
     for ((place, recipient), outcome) in job.recipients.iter().zip(&results.results) {
-        evaluation.evaluate_recipient(*place, recipient, outcome, expired);
+        if expired && let Some(text) = status_past_expiry(recipient, outcome) {
+            evaluation.report.deferred.push((*place, text));
+            evaluation.report.retry_at = next;
+        } else {
+            evaluation.evaluate_recipient(*place, recipient, outcome, expired);
+        }
     }
     let EvaluationBuilder {
         report,
@@ -137,6 +143,19 @@ pub fn evaluate_attempt(
         dsn,
         failures,
     })
+}
+
+/// Returns the status to store for a recipient that does not expire, because it awaits a postmaster.
+fn status_past_expiry(recipient: &QueuedRecipient, outcome: &DeliveryResult) -> Option<String> {
+    let DeliveryResult::Deferred(status) = outcome else {
+        return None;
+    };
+    if is_vacancy(status) {
+        return Some(status_text_for_store(&status.to_string()));
+    }
+    // RFC 3463 §3.4: an outage of the mail system says nothing new about the address.
+    let still_waits = status.status.starts_with("4.3.") && awaits_postmaster(recipient);
+    recipient.last_diagnostic.clone().filter(|_| still_waits)
 }
 
 struct EvaluationBuilder<'a> {
@@ -438,6 +457,23 @@ mod tests {
         );
         let again = again.unwrap();
         assert_eq!((again.dsn, again.report.delay_dsn_sent), (None, true));
+    }
+
+    #[test]
+    fn mail_for_a_vacant_postmaster_does_not_expire() {
+        let vacancy = crate::vacant_postmaster::vacancy(&address("postmaster@a.test"));
+        let results = vec![DeliveryResult::Deferred(vacancy), deferred()];
+        let mut report = tried(&[None, None], results, 999).report;
+        assert_eq!(report.failed, [1]);
+
+        let mut recipient = job(1).recipients.remove(0).1;
+        let outage = DeliveryResult::Deferred(DeliveryDiagnostic::local("4.3.0", "unavailable"));
+        assert_eq!(status_past_expiry(&recipient, &outage), None);
+        recipient.last_diagnostic = Some(report.deferred.remove(0).1);
+        assert_eq!(
+            status_past_expiry(&recipient, &outage),
+            recipient.last_diagnostic
+        );
     }
 
     #[test]

@@ -71,6 +71,7 @@ mod testing;
 mod tests;
 mod transport;
 mod undeliverable;
+mod vacant_postmaster;
 
 pub use backend_transport::{BackendTransport, RelayDenial, VerifiedResolution, was_routed_to};
 pub use body::{BodyReadError, QueuedBodyReader};
@@ -114,3 +115,4 @@ pub use undeliverable::{
     FailingTargets, FullStore, UNDELIVERABLE_EXPIRY_TICK, UNDELIVERABLE_JOB_OVERHEAD,
     UNDELIVERABLE_RETENTION, UndeliverableExpiry,
 };
+pub use vacant_postmaster::awaits_postmaster;

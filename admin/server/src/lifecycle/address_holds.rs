@@ -130,7 +130,7 @@ impl AddressHolds {
         for (address, reason) in &mut holds {
             *reason = format!(
                 "{address} is held back from a new owner: {reason}; correct that, or run `mailrook \
-                 account release {address}`"
+                 account release {address}` (in the console: Accounts, Release address)"
             );
         }
         Ok(holds)
@@ -188,7 +188,7 @@ impl AddressHolds {
         Ok(Some(policies::put(key(address), &owner)))
     }
 
-    async fn is_taken(&self, address: &Address) -> Result<bool, StoreError> {
+    pub(super) async fn is_taken(&self, address: &Address) -> Result<bool, StoreError> {
         let address = self
             .directory
             .canonical_address(address)
@@ -268,6 +268,7 @@ mod tests {
     #[test]
     fn former_owner_keeps_its_format() {
         let golden = r#"{"accounts":[7],"others":["0a"],"is_released":false}"#;
+        assert_eq!(Owner::KIND, PolicyKind(35));
         let owner: Owner = serde_json::from_str(golden).unwrap();
         assert_eq!(serde_json::to_string(&owner).unwrap(), golden);
     }

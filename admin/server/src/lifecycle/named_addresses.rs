@@ -12,6 +12,7 @@ use mailrook_store_api::{
 use mailrook_types::Address;
 
 use super::{AddressHolds, address_in_all_domains, forwardings::Forwardings};
+use crate::NodeAddresses;
 
 /// Named addresses, each with a description of what names it.
 type References = Vec<(Address, String)>;
@@ -42,6 +43,8 @@ impl AddressHolds {
         };
         let mut references = self.in_settings().await?;
         let is_meant = |named: &Address| meant_by(named).is_some();
+        self.add_dangling_targets(&meant_by, &mut references)
+            .await?;
         let failure = self.add_redirects(&is_meant, &mut references).await?;
         for (named, by) in references {
             if let Some(address) = meant_by(&named) {
@@ -93,7 +96,47 @@ impl AddressHolds {
                     .map(|to| (to, "local.mail_to".to_owned())),
             );
         }
+        // This node's own record counts too: the LDAP sync does not see a reloaded configuration.
+        let mut rewritten = self.node.rewritten.clone();
+        for record in policies::list::<NodeAddresses>(directory, None).await? {
+            rewritten.extend(record.value.rewritten);
+        }
+        for address in rewritten {
+            found.push((address, "a [[rewrite]] rule".to_owned()));
+        }
         Ok(found)
+    }
+
+    /// Adds the targets of aliases and catch-alls that the removal of an alias has left behind.
+    async fn add_dangling_targets(
+        &self,
+        meant_by: &(dyn Fn(&Address) -> Option<Address> + Sync),
+        found: &mut References,
+    ) -> Result<(), StoreError> {
+        let (directory, mut targets) = (&*self.directory, References::new());
+        let mut aliases = directory.list(meta_list::aliases(None));
+        while let Some(alias) = aliases.next_record().await? {
+            for target in alias.targets {
+                if meant_by(&target).is_some() {
+                    targets.push((target, format!("the alias {}", alias.address)));
+                }
+            }
+        }
+        for record in directory.list(meta_list::domains()).all().await? {
+            if let Some(target) = record.catch_all {
+                targets.push((target, format!("the catch-all of {}", record.domain)));
+            }
+        }
+        for (target, by) in targets {
+            // The directory updates a target that still has its owner.
+            if let Some(address) = meant_by(&target)
+                && !self.is_taken(&address).await?
+                && !self.is_taken(&target).await?
+            {
+                found.push((target, by));
+            }
+        }
+        Ok(())
     }
 
     /// Adds the redirects of scripts, and the forwarding targets that are not bound to an account.

@@ -14,8 +14,8 @@ use mailrook_account_sync::service::fetch_status;
 use mailrook_admin_api::ServerStatus;
 use mailrook_admin_cluster::refused_mail;
 use mailrook_admin_server::{
-    ServerHost, expiring_hold_problems, quarantine_problem, queue_status, sending_problems,
-    unfinished_apply, unfinished_renames, unfinished_restores,
+    ServerHost, expiring_hold_problems, postmaster_problem, quarantine_problem, queue_status,
+    sending_problems, unfinished_apply, unfinished_renames, unfinished_restores,
 };
 use mailrook_formation::secret_fingerprint;
 use mailrook_health::{HealthReport, fetch_reports, merge_reports};
@@ -71,13 +71,15 @@ impl RunningServer {
             self.backups.status(freshness == Freshness::Cached),
             async {
                 let client = &store.as_ref()?.looking;
-                let (restores, renames, holds, expiring, quarantine, apply) = futures::join!(
+                let hostname = self.config.read().hostname.clone();
+                let (restores, renames, holds, expiring, quarantine, apply, postmaster) = futures::join!(
                     unfinished_restores(client),
                     unfinished_renames(client),
                     sending_problems(client),
                     expiring_hold_problems(client),
                     quarantine_problem(client),
                     unfinished_apply(client),
+                    postmaster_problem(client, client, hostname),
                 );
                 Some(
                     [
@@ -87,6 +89,7 @@ impl RunningServer {
                         expiring,
                         Vec::from_iter(quarantine),
                         Vec::from_iter(apply),
+                        Vec::from_iter(postmaster),
                     ]
                     .concat(),
                 )

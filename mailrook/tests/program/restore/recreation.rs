@@ -271,6 +271,7 @@ fn shares_return_with_a_mailbox_or_account_but_not_to_successors() {
          account forward set alice@example.test di@example.test
          {back_up}
          account rename bob@example.test rob@example.test --drop-old-address
+         alias remove team@example.test
          account remove cy@example.test --yes
          account remove di@example.test --yes
          account add cy@example.test --no-password

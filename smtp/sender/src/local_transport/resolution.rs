@@ -16,9 +16,12 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     LocalTransport,
-    results::{deferred_result, refused_result, store_error_result},
+    results::{refused_result, store_error_result},
 };
-use crate::{DeliveryResult, is_program_account, is_system_user, resolve_system_mail_reader};
+use crate::{
+    DeliveryResult, is_program_account, is_system_user, resolve_system_mail_reader,
+    vacant_postmaster::vacancy,
+};
 
 /// Time for which an attempt waits while a recipient migrates to or from an external back end. A
 /// cutover is much shorter than the delay before the next attempt.
@@ -167,9 +170,7 @@ impl LocalTransport {
             && (directory.has_domain(&only.domain).await)
                 .map_err(|error| store_error_result(&error))?
         {
-            // RFC 3463 §3.4: the system is incorrectly configured.
-            let reason = format!("{only} has no recipient, and needs an alias");
-            return Err(deferred_result("4.3.5", &reason));
+            return Err(DeliveryResult::Deferred(vacancy(only)));
         }
         match resolution {
             Ok(RecipientResolution::Local {

@@ -8,6 +8,7 @@ use mailrook_auth::MasterBindings;
 use mailrook_store_api::{
     AccountDirectory, StoreFuture,
     meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply},
+    policies,
 };
 use mailrook_test_ldap::{MemorySource, user};
 use mailrook_types::Address;
@@ -233,4 +234,55 @@ async fn slow_search_for_references_finishes() {
         reply["lifecycle_reply"]["settings"]["mentions"],
         json!(["ann@a.test forwards to bob@a.test"])
     );
+}
+
+#[tokio::test]
+async fn dangling_target_holds_its_address() {
+    for (id, referrer) in [
+        (
+            "alias-add",
+            json!({"address": "board@a.test", "targets": [ROB]}),
+        ),
+        (
+            "domain-catch-all",
+            json!({"domain": "a.test", "target": ROB}),
+        ),
+    ] {
+        let site = site_with(&[ANN, BOB]).await;
+        let alias = json!({"address": ROB, "targets": [BOB]});
+        site.run("alias-add", alias.clone()).await;
+        site.run(id, referrer).await;
+        site.run("alias-remove", json!({"address": ROB, "targets": []}))
+            .await;
+        assert!(
+            is_held(&site, "account-add", json!({"address": ROB})).await,
+            "{id}"
+        );
+        site.run("alias-add", alias).await;
+    }
+}
+
+#[tokio::test]
+async fn rewrite_rule_of_another_node_holds_its_address() {
+    let site = site_with(&[ANN, BOB]).await;
+    let golden = r#"{"node":"m2","hostname":"m.test","masters":[],"local_mail_to":null,"rewritten":["bob@a.test"]}"#;
+    let node: crate::NodeAddresses = serde_json::from_str(golden).unwrap();
+    let put = policies::put(crate::NodeAddresses::key("m2"), &node);
+    assert_eq!(put.value.as_deref(), Some(golden.as_bytes()));
+    let changed = policies::change(&*site.handler.directory, vec![put]).await;
+    changed.unwrap().unwrap();
+    site.run("account-remove", json!({"address": BOB})).await;
+    assert!(is_held(&site, "account-add", json!({"address": BOB})).await);
+}
+
+#[tokio::test]
+async fn master_listed_before_its_account_stays_with_the_first_owner() {
+    let site = site_with(&[ANN]).await;
+    site.set_masters(&[BOB]);
+    site.handler.publish_site_addresses().await.unwrap();
+    for id in ["account-add", "account-remove", "account-add"] {
+        site.run(id, json!({"address": BOB})).await;
+    }
+    site.handler.publish_site_addresses().await.unwrap();
+    assert_eq!(master(&site, BOB).await, None);
 }

@@ -111,6 +111,7 @@ impl Site {
                 hostname: hostname(),
                 masters: MASTERS.map(address).into(),
                 local_mail_to: None,
+                rewritten: Vec::new(),
             };
             let change = policies::put(NodeAddresses::key("m2"), &node);
             let changed = policies::change(&*site.store, vec![change]).await;

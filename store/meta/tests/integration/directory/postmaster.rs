@@ -1,7 +1,7 @@
 //! Default aliases, the site's postmaster, and aliases without a target.
 
 use mailrook_meta::{
-    PolicyChange, PolicyKey, PolicyKind, PolicySubject, SETTING_POSTMASTER_CURSOR,
+    PolicyChange, PolicyKey, PolicyKind, PolicySelection, PolicySubject, SETTING_POSTMASTER_CURSOR,
 };
 use mailrook_types::Feature;
 
@@ -122,5 +122,24 @@ fn restricted_alias_outlives_its_last_target_from_level_15() {
         let found = directory.ask(MetaQuery::TraversedAliases(address(board)));
         assert_eq!(found, MetaAnswer::Addresses(kept));
         directory.done(MetaCommand::RemoveDomain(domain("example.test")));
+    }
+}
+
+#[test]
+fn default_alias_keeps_its_format_and_needs_level_15() {
+    let mut directory = Directory::new();
+    directory.done(MetaCommand::RaiseFeatureLevel { to: 14 });
+    directory.account("ann@example.test");
+    let key = PolicyKey::of(PolicyKind(30), PolicySubject::Alias(address(POSTMASTER)));
+    for expected in [None, Some(b"{}".to_vec())] {
+        let query = MetaQuery::Policies {
+            selection: PolicySelection::Key(key.clone()),
+            after: None,
+        };
+        let MetaAnswer::Policies(mut marks) = directory.ask(query) else {
+            panic!("expected policy records");
+        };
+        assert_eq!(marks.pop().map(|mark| mark.value), expected);
+        upgrade(&mut directory);
     }
 }

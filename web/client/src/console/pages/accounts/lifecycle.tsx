@@ -19,6 +19,23 @@ import { newAddress } from "../parts/new-address.ts";
 import { Outcome, TitledList, unreachedText, Warnings } from "../parts/notices.tsx";
 import { generatePassword, PASSWORD_FIELD } from "./security.tsx";
 
+export function releaseAddress(): Action {
+  return {
+    title: "Release an address",
+    confirm: "Release",
+    danger: true,
+    fields: [{ name: "address", label: "Address", placeholder: "alice@example.org" }],
+    plan: (form) => {
+      const address = newAddress(form.text("address"));
+      return plan({
+        effect: `Lets ${address} get a new owner, to whom the rules, aliases and redirects that name it will apply.`,
+        command: ["account", "release", address],
+        run: () => call("lifecycle/address-release", { address }),
+      });
+    },
+  };
+}
+
 export function addAccount(): Action {
   const generated = generatePassword();
   return {

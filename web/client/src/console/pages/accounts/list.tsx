@@ -19,7 +19,7 @@ import { addressFilter, PAGE_ROWS, queryText } from "../parts/lists.ts";
 import { Warnings } from "../parts/notices.tsx";
 import { AccountDetail } from "./detail.tsx";
 import { importAccounts } from "./import.tsx";
-import { addAccount } from "./lifecycle.tsx";
+import { addAccount, releaseAddress } from "./lifecycle.tsx";
 import { addTeam } from "./sharing.tsx";
 
 /** As many as `mailrook account list --fullest` shows. */
@@ -60,6 +60,7 @@ export function AccountsPage({ args: [address, tab], query }: PageProps) {
         title="Accounts"
         summary="Open an account for its logins, passwords, quota, vacation reply and sharing."
       >
+        <ActionButton label="Release address" needs="lifecycle/address-release" action={releaseAddress} />
         <ActionButton label="Import CSV" needs="account-import" action={importAccounts} />
         <ActionButton label="Add team mailbox" needs="delegation/team-add" action={addTeam} />
         <ActionButton label="Add account" needs="account-add" primary action={addAccount} />

@@ -1,0 +1,60 @@
+//! Reports mail that waits because the site's postmaster has no recipient.
+
+use mailrook_admin_api::{Finding, Severity, Subsystem};
+use mailrook_sender::awaits_postmaster;
+use mailrook_store_api::{
+    AccountDirectory, MailQueue, StoreError, meta::RecipientResolution, site_domain::SiteDomain,
+};
+use mailrook_types::{Address, Domain};
+
+use super::overview::{ShardQueueSummaries, with_timeout};
+
+/// Number of oldest jobs read per shard and local domain. Mail that never expires is soon among them.
+const OLDEST_JOBS: u32 = 100;
+
+/// Returns a problem while such mail is queued. An unreachable store is reported separately.
+pub async fn postmaster_problem(
+    directory: &dyn AccountDirectory,
+    queue: &dyn MailQueue,
+    hostname: Domain,
+) -> Option<Finding> {
+    let search = Box::pin(awaited_postmaster(directory, queue, &hostname));
+    let postmaster = with_timeout(search).await.ok()??;
+    let found = format!("Mail waits in the queue, because {postmaster} has no recipient.");
+    let advice =
+        format!("Run `mailrook alias add {postmaster} ADDRESS`, then `mailrook queue flush`.");
+    let finding = Finding::new(Severity::Warning, "queue", &postmaster, found);
+    Some(finding.with_advice(advice).in_subsystem(Subsystem::Queue))
+}
+
+async fn awaited_postmaster(
+    directory: &dyn AccountDirectory,
+    queue: &dyn MailQueue,
+    hostname: &Domain,
+) -> Result<Option<Address>, StoreError> {
+    let Some(site) = SiteDomain::find(directory, hostname).await? else {
+        return Ok(None);
+    };
+    let postmaster = directory.canonical_address(&site.postmaster()).await?;
+    match directory.resolve(&postmaster).await? {
+        RecipientResolution::Local { elsewhere, .. } if elsewhere.contains(&postmaster) => {}
+        _ => return Ok(None),
+    }
+    for (shard, summary) in ShardQueueSummaries::of_all(queue).await.shards {
+        for backlog in summary.destinations {
+            if !directory.has_domain(&backlog.destination).await? {
+                continue;
+            }
+            let (jobs, _) = queue
+                .list_jobs(shard, None, Some(backlog.destination), OLDEST_JOBS)
+                .await?;
+            if jobs
+                .iter()
+                .any(|job| job.recipients.iter().any(awaits_postmaster))
+            {
+                return Ok(Some(postmaster));
+            }
+        }
+    }
+    Ok(None)
+}
