@@ -4,7 +4,11 @@
 use futures::future::try_join_all;
 use mailrook_sieve_store::RuleFolder;
 use mailrook_store_api::{
-    StoreError, guest_access::is_reserved_name, meta::PolicySubject, shard::MailboxRef,
+    StoreError,
+    guest_access::{is_reserved_name, owner_prefix, parse_shared_name},
+    meta::PolicySubject,
+    restored_accounts::current_account,
+    shard::MailboxRef,
 };
 use mailrook_types::{MailboxId, MailboxName};
 
@@ -25,13 +29,16 @@ impl Attempt<'_> {
         if let Some(folder) = index.and_then(|index| chain.rule_folder(index, &literal)) {
             return Ok(self.follow(folder).await?.map(String::from));
         }
+        if is_reserved_name(&literal) {
+            return Box::pin(self.follow_owner(name, literal, chain, index)).await;
+        }
         let directory = &*self.service.dependencies.directory;
         let view = self
             .service
             .namespaces
             .view(directory, self.copy.account)
             .await?;
-        let Some(view) = view.filter(|_| !is_reserved_name(&literal)) else {
+        let Some(view) = view else {
             return Ok(Some(name.to_owned()));
         };
         let names = if view.layout.has_shared_prefix(name)
@@ -42,7 +49,7 @@ impl Attempt<'_> {
                 return Ok(None);
             };
             if is_reserved_name(&internal) {
-                return Ok(Some(internal.into()));
+                return Box::pin(self.follow_owner(name, internal, chain, index)).await;
             }
             // The recipient owns the mailbox, and may create it.
             let usable = view.layout.usable_name(&internal);
@@ -72,14 +79,10 @@ impl Attempt<'_> {
         let (dependencies, namespaces) = (&self.service.dependencies, &self.service.namespaces);
         let (directory, account) = (&*dependencies.directory, self.copy.account);
         let recipient = PolicySubject::Account(account);
-        let mut owners = Vec::new();
-        for index in index.map_or(0..chain.scripts.len(), |index| index..index + 1) {
-            owners.extend(chain.owners(index, account, &self.recipient.owner.domain));
-        }
-        for owner in owners {
+        for owner in self.script_owners(chain, index) {
             let names = match namespaces.recorded_names(directory, &owner).await? {
-                Some(names) => names,
-                None => namespaces.inherited_names(directory, &recipient).await?,
+                Some(names) if owner == recipient || !names.names.is_empty() => names,
+                _ => namespaces.inherited_names(directory, &recipient).await?,
             };
             if !names.is_shared(name) {
                 continue;
@@ -98,22 +101,80 @@ impl Attempt<'_> {
         Ok(false)
     }
 
+    /// Gives a shared name the current address of the account that `written` meant when it was saved.
+    async fn follow_owner(
+        &self,
+        written: &str,
+        internal: MailboxName,
+        chain: &Chain,
+        index: Option<usize>,
+    ) -> Result<Option<String>, StoreError> {
+        let (directory, namespaces) = (
+            &*self.service.dependencies.directory,
+            &self.service.namespaces,
+        );
+        let mut bound = None;
+        for owner in self.script_owners(chain, index) {
+            let names = namespaces.recorded_names(directory, &owner).await?;
+            bound = bound.or(names.and_then(|names| names.owner(written)));
+        }
+        let Some(((id, created), (address, mailbox))) =
+            bound.zip(parse_shared_name(internal.as_str()))
+        else {
+            return Ok(Some(internal.to_string()));
+        };
+        let owner = current_account(directory, id).await?;
+        // After a restore into another cluster, a stranger may have the ID.
+        let owner = owner.filter(|it| it.id != id || it.created == created);
+        let owner = owner.map(|it| it.address);
+        if owner.as_ref() == Some(&address) || self.mailbox_id(&internal).await?.is_some() {
+            return Ok(Some(internal.to_string()));
+        }
+        Ok(owner.map(|owner| format!("{}{mailbox}", owner_prefix(&owner))))
+    }
+
+    /// Says that a personal mailbox is missing, and how to name a public folder of that name.
+    pub(crate) async fn explain_missing(&self, written: &str) -> Result<String, StoreError> {
+        let directory = &*self.service.dependencies.directory;
+        let view = self
+            .service
+            .namespaces
+            .view(directory, self.copy.account)
+            .await?;
+        let shared = view.and_then(|view| MailboxName::parse(&view.to_internal(written)?).ok());
+        if let Some(shared) = shared
+            && self.shared_destination(&shared).await?.is_ok()
+        {
+            return Ok(format!(
+                "does not exist; for the shared folder, write {:?}",
+                shared.as_str()
+            ));
+        }
+        Ok("does not exist".to_owned())
+    }
+
+    fn script_owners(&self, chain: &Chain, index: Option<usize>) -> Vec<PolicySubject> {
+        let (account, domain) = (self.copy.account, &self.recipient.owner.domain);
+        let indexes = index.map_or(0..chain.scripts.len(), |index| index..index + 1);
+        indexes
+            .flat_map(|index| chain.owners(index, account, domain))
+            .collect()
+    }
+
     /// Returns the current name of a webmail rule's folder.
     async fn follow(&self, folder: &RuleFolder) -> Result<Option<MailboxName>, StoreError> {
         let (mailstore, account) = (&self.service.dependencies.mailstore, self.copy.account);
         let is_bound = folder.account == Some(account);
         let at_path = self.mailbox_id(&folder.path).await?;
-        if at_path.is_some_and(|id| id == folder.id || !is_bound) {
-            return Ok(Some(folder.path.clone()));
+        if let Some(id) = at_path.filter(|id| *id == folder.id || !is_bound) {
+            // A newer folder is a successor, or comes from a restore. In doubt, mail stays private.
+            let is_doubtful = folder.account.is_none() && id > folder.id;
+            let exposes = is_doubtful && self.has_shares(id).await?;
+            return Ok((!exposes).then(|| folder.path.clone()));
         }
-        if !is_bound {
-            // The ID may be from before a restore, so it must not lead to a shared folder.
-            let acl = mailstore
-                .access_list(account, MailboxRef::Id(folder.id))
-                .await?;
-            if folder.account.is_some() || acl.is_some_and(|entries| !entries.is_empty()) {
-                return Ok(None);
-            }
+        // The ID may be from before a restore, so it must not lead to a shared folder.
+        if !is_bound && (folder.account.is_some() || self.has_shares(folder.id).await?) {
+            return Ok(None);
         }
         let list = mailstore.mailboxes(account).await?.unwrap_or_default();
         let found = list
@@ -121,6 +182,12 @@ impl Attempt<'_> {
             .into_iter()
             .find(|it| it.status.id == folder.id);
         Ok(found.map(|it| it.name))
+    }
+
+    async fn has_shares(&self, id: MailboxId) -> Result<bool, StoreError> {
+        let mailstore = &self.service.dependencies.mailstore;
+        let acl = mailstore.access_list(self.copy.account, MailboxRef::Id(id));
+        Ok(acl.await?.is_some_and(|entries| !entries.is_empty()))
     }
 
     async fn mailbox_id(&self, name: &MailboxName) -> Result<Option<MailboxId>, StoreError> {

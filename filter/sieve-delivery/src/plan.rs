@@ -316,8 +316,8 @@ impl Planner<'_> {
             match MailboxName::parse(&mailbox) {
                 Ok(name) if self.knowledge.missing_mailboxes.contains(&name) => {
                     let problem = match store.create {
-                        true => "cannot be created",
-                        false => "does not exist",
+                        true => "cannot be created".to_owned(),
+                        false => Box::pin(self.attempt.explain_missing(asked)).await?,
                     };
                     self.fail(action, &format!("the mailbox {asked:?} {problem}"));
                 }

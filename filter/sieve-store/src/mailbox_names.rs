@@ -1,27 +1,47 @@
 //! Records which names in a script mean shared mailboxes; see [`ScriptNames`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mailrook_sieve::written_mailboxes;
 use mailrook_store_api::{
     StoreError,
-    guest_access::OTHER_USERS,
+    guest_access::{OTHER_USERS, parse_shared_name},
     meta::{PolicyKey, PolicyKind, PolicySubject},
     namespaces::ScriptNames,
     policies,
 };
+use mailrook_types::{AccountId, Feature, Timestamp};
 
 use crate::{Diagnostic, ScriptSelection, SieveError, SieveStore};
 
 impl SieveStore {
+    /// Records the present meaning of the names in scripts that an earlier release saved.
+    pub async fn record_earlier_names(&self, owner: PolicySubject) -> Result<(), SieveError> {
+        let recorded = self
+            .namespaces
+            .recorded_names(&*self.directory, &owner)
+            .await?;
+        if recorded.is_some() {
+            return Ok(());
+        }
+        match self.record_names(owner, b"").await {
+            // A save or a removal came first.
+            Err(SieveError::Refused(_) | SieveError::NoSuchAccount) => Ok(()),
+            result => result.map(drop),
+        }
+    }
+
     /// Records the meaning of the names in `text`, which `owner` is about to store. A name that one
     /// of the owner's scripts has already keeps its meaning. Returns a warning for each name that looks
-    /// shared but is personal.
+    /// shared but is personal. With an empty `text`, only the stored scripts are examined.
     pub async fn record_names(
         &self,
         owner: PolicySubject,
         text: &[u8],
     ) -> Result<Vec<Diagnostic>, SieveError> {
+        if !self.mailstore.has_feature(Feature::Policies).await? {
+            return Ok(Vec::new());
+        }
         let directory = &*self.directory;
         let layout = self.namespaces.layout(directory, &owner).await?;
         let recorded = self.namespaces.recorded_names(directory, &owner).await?;
@@ -29,13 +49,16 @@ impl SieveStore {
             Some(recorded) => recorded.clone(),
             None => self.namespaces.inherited_names(directory, &owner).await?,
         };
-        if layout.is_none() && before.names.is_empty() {
+        let new = names_in(vec![text.to_vec()]).await?;
+        let is_plain = !text.is_empty() && !new.iter().any(|name| name.starts_with(OTHER_USERS));
+        if is_plain && layout.is_none() && before == ScriptNames::default() {
             return Ok(Vec::new());
         }
         let old = names_in(self.texts_of(&owner).await?).await?;
-        let new = names_in(vec![text.to_vec()]).await?;
         let mut personal = BTreeSet::new();
-        if let PolicySubject::Account(account) = &owner {
+        if let PolicySubject::Account(account) = &owner
+            && (layout.is_some() || !before.names.is_empty())
+        {
             let list = self
                 .mailstore
                 .mailboxes(*account)
@@ -61,12 +84,54 @@ impl SieveStore {
             }
             after.names.insert(name.clone(), is_shared);
         }
-        if after != recorded.unwrap_or_default() {
-            let put = policies::put(PolicyKey::of(PolicyKind::SCRIPT_NAMES, owner), &after);
+        // Saving a script that contains an address means its present owner, if it has one.
+        after.owners = self.present_owners(&owner, &(&old | &new)).await?;
+        for (name, former) in before.owners {
+            match after.owners.get(&name).filter(|_| new.contains(&name)) {
+                Some(present) if *present != former => {
+                    warnings.push(warning(format!("{name:?} now means another account")));
+                }
+                None if old.contains(&name) => {
+                    after.owners.insert(name, former);
+                }
+                _ => {}
+            }
+        }
+        let is_earlier = text.is_empty() && recorded.is_none();
+        let is_inherited =
+            is_earlier && after.owners.is_empty() && after.names.values().all(|it| *it);
+        if !is_inherited && after != recorded.unwrap_or_default() {
+            let mut put = policies::put(PolicyKey::of(PolicyKind::SCRIPT_NAMES, owner), &after);
+            put.version_before = is_earlier.then_some(0);
             let outcome = policies::change(directory, vec![put]).await?;
             outcome.map_err(|refusal| SieveError::Refused(refusal.to_string()))?;
         }
         Ok(warnings)
+    }
+
+    /// Looks up the accounts whose addresses are part of the names in the scripts of `owner`.
+    async fn present_owners(
+        &self,
+        owner: &PolicySubject,
+        names: &BTreeSet<String>,
+    ) -> Result<BTreeMap<String, (AccountId, Timestamp)>, StoreError> {
+        let (directory, mut owners) = (&*self.directory, BTreeMap::new());
+        let view = match owner {
+            PolicySubject::Account(account) => self.namespaces.view(directory, *account).await?,
+            _ => None,
+        };
+        for name in names {
+            let internal = view
+                .as_ref()
+                .filter(|view| view.prefix_of(name) == Some(view.layout.other_users.as_str()))
+                .and_then(|view| view.script_to_internal(name));
+            if let Some((address, _)) = parse_shared_name(internal.as_ref().unwrap_or(name))
+                && let Some(record) = directory.account_by_address(&address).await?
+            {
+                owners.insert(name.clone(), (record.id, record.created));
+            }
+        }
+        Ok(owners)
     }
 
     async fn texts_of(&self, owner: &PolicySubject) -> Result<Vec<Vec<u8>>, SieveError> {
@@ -85,6 +150,9 @@ impl SieveStore {
 
 /// Parses scripts on a blocking thread.
 async fn names_in(texts: Vec<Vec<u8>>) -> Result<BTreeSet<String>, StoreError> {
+    if texts.iter().all(Vec::is_empty) {
+        return Ok(BTreeSet::new());
+    }
     let parsing = tokio::task::spawn_blocking(move || {
         BTreeSet::from_iter(texts.iter().flat_map(|text| written_mailboxes(text)))
     });
@@ -95,9 +163,15 @@ async fn names_in(texts: Vec<Vec<u8>>) -> Result<BTreeSet<String>, StoreError> {
 
 fn stays_personal(name: &str) -> Diagnostic {
     let shared = format!("{OTHER_USERS}ADDRESS/FOLDER");
+    warning(format!(
+        "{name:?} stays a personal folder; for a shared one, write {shared:?}"
+    ))
+}
+
+fn warning(message: String) -> Diagnostic {
     Diagnostic {
         line: 1,
         column: 1,
-        message: format!("{name:?} stays a personal folder; for a shared one, write {shared:?}"),
+        message,
     }
 }

@@ -40,14 +40,20 @@ impl SieveStore {
         mut text: Vec<u8>,
     ) -> Result<Vec<u8>, StoreError> {
         let mut folders: Vec<RuleFolder> = rules(&text).iter().flat_map(folders_of).collect();
-        folders.retain(|folder| folder.account == Some(account));
-        for RuleFolder { path, id, .. } in folders {
+        folders.retain(|folder| folder.account.is_none_or(|of| of == account));
+        for RuleFolder {
+            path,
+            id,
+            account: bound,
+        } in folders
+        {
             let status = self
                 .mailstore
                 .status(account, MailboxRef::Name(path))
                 .await?;
             if status.is_none_or(|status| status.id != id) {
-                let stale = format!(r#""mailboxId":"{id}@{account}""#);
+                let suffix = bound.map(|of| format!("@{of}")).unwrap_or_default();
+                let stale = format!(r#""mailboxId":"{id}{suffix}""#);
                 let edited = String::from_utf8_lossy(&text).replace(&stale, r#""mailboxId":"""#);
                 text = edited.into_bytes();
             }

@@ -9,8 +9,7 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_migrate_sync::{
-    Exceptions, FINDINGS_MAX, Progress, ProgressHandle, SyncError, SyncItem, SyncOptions,
-    SyncReport,
+    Exceptions, Progress, ProgressHandle, SyncError, SyncItem, SyncOptions, SyncReport,
 };
 use mailrook_store_api::{
     DirectoryCalls, StoreError,
@@ -459,11 +458,7 @@ impl Job {
             let item = SyncItem::Uidls.to_string();
             findings.notes.retain(|note| !note.starts_with(&item));
         }
-        for note in report.notes.iter().map(ToString::to_string) {
-            if findings.notes.len() < FINDINGS_MAX && !findings.notes.contains(&note) {
-                findings.notes.push(note);
-            }
-        }
+        report.merge_notes_into(&mut findings.notes);
         findings.notes.extend(shares);
         if findings != before {
             let table = &self.service.table;

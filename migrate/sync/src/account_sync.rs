@@ -214,6 +214,9 @@ impl Worker {
             purpose,
         )
         .await?;
+        self.remote.copied_names = (claim.checkpoint.links.iter())
+            .filter_map(|link| link.name.clone())
+            .collect();
         self.remote.mail_search = MailSearch {
             copied: claim
                 .checkpoint

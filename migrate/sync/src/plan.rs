@@ -97,7 +97,7 @@ impl Plan {
         plan.forbids_inferiors = entries.len() > 1
             && (entries.iter())
                 .all(|entry| entry.name == b"INBOX" || entry.has_attribute("\\Noinferiors"));
-        plan.map(&entries, report);
+        plan.map(&entries, &remote.copied_names, report);
         if !plan.folders.iter().any(|folder| folder.name.is_inbox()) {
             return Err(SyncError::Refused(
                 "the old server lists no INBOX; for a master login at Dovecot, set acl_user = %u"
@@ -270,7 +270,7 @@ impl Plan {
         }
     }
 
-    fn map(&mut self, entries: &[ListEntry], report: &mut SyncReport) {
+    fn map(&mut self, entries: &[ListEntry], copied: &[MailboxName], report: &mut SyncReport) {
         let foreign = |entry: &ListEntry| match self.is_all_mail(entry) {
             true => ForeignFolder {
                 levels: vec![b"Archive".to_vec()],
@@ -295,7 +295,7 @@ impl Plan {
             &foreign,
             NameEncoding::ModifiedUtf7,
             self.layout(),
-            &[],
+            copied,
         )) {
             if let Some(reason) = mapped.renamed {
                 let reason = format!("renamed to {:?}: {reason}", mapped.name.as_str());

@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use mailrook_imap_client::{
     ClientError, Endpoint, ImapClient, Login, MailboxStatus, Pop3Client, SieveClient,
 };
-use mailrook_types::{ModSeq, Uid, UidSet, UidValidity};
+use mailrook_types::{MailboxName, ModSeq, Uid, UidSet, UidValidity};
 
 use crate::{Exceptions, SyncError, error::Fault, names::LocalUser, providers::MailSearch};
 
@@ -145,6 +145,8 @@ pub(crate) struct Remote {
     pub server: Arc<dyn OldServer>,
     pub exceptions: Exceptions,
     pub mail_search: MailSearch,
+    /// Local names of the folders that are copied already, which the namespaces do not change.
+    pub copied_names: Vec<MailboxName>,
     /// ManageSieve connection, kept between passes so that the final delta needs no login.
     pub sieve: Option<SieveClient>,
     /// Local account, as of the start of the operation.
@@ -179,6 +181,7 @@ impl Remote {
             server,
             exceptions,
             mail_search: MailSearch::default(),
+            copied_names: Vec::new(),
             sieve: None,
             local_user: None,
             pop3_refusal: None,

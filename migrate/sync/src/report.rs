@@ -11,6 +11,9 @@ use crate::Exceptions;
 /// counted; a later pass lists them once the first ones are resolved.
 pub const FINDINGS_MAX: usize = 100;
 
+/// Maximum number of notes if the further ones are about ACLs, so that lost shares can be counted.
+const ACL_NOTES_MAX: usize = 5_000;
+
 /// Maximum length of a finding's text, which may quote the old server.
 const REASON_BYTES_MAX: usize = 400;
 
@@ -105,10 +108,40 @@ impl SyncReport {
         text.starts_with("ACL of ") && text.contains(&format!("\": {SHARED_WITH}"))
     }
 
+    /// Adds the notes to those of earlier passes. Notes about ACLs have room of their own, and the
+    /// surplus is counted.
+    pub fn merge_notes_into(&self, notes: &mut Vec<String>) {
+        const SURPLUS: &str = "further notes about ACLs, which may have lost entries: ";
+        let is_acl = |note: &str| note.starts_with("ACL of ");
+        let mut surplus = 0_usize;
+        for note in self.notes.iter().map(ToString::to_string) {
+            if notes.contains(&note) {
+                continue;
+            }
+            let similar = notes.iter().filter(|it| is_acl(it) == is_acl(&note));
+            if similar.count() < FINDINGS_MAX {
+                notes.push(note);
+            } else {
+                surplus += usize::from(is_acl(&note));
+            }
+        }
+        if surplus > 0 {
+            notes.retain(|note| !note.starts_with(SURPLUS));
+            notes.push(format!(
+                "{SURPLUS}{surplus}; compare `mailrook share list --mailboxes` with the old server"
+            ));
+        }
+    }
+
     /// Records a note, unless the report has it already.
     pub fn note(&mut self, item: SyncItem, reason: impl fmt::Display) {
         let note = Finding::new(item, &reason);
-        if self.notes.len() < FINDINGS_MAX && !self.notes.contains(&note) {
+        let is_acl = |note: &Finding| matches!(note.item, SyncItem::Acl(_));
+        let has_room = match is_acl(&note) {
+            true => self.notes.len() < ACL_NOTES_MAX,
+            false => self.notes.iter().filter(|it| !is_acl(it)).count() < FINDINGS_MAX,
+        };
+        if has_room && !self.notes.contains(&note) {
             self.notes.push(note);
         }
     }
@@ -205,4 +238,23 @@ pub struct SurveyedFolder {
     pub messages: u64,
     /// Total size, as estimated by the old server.
     pub bytes: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lost_shares_are_listed_or_counted_after_many_other_notes() {
+        let (mut report, mut notes) = (SyncReport::default(), Vec::new());
+        for item in [SyncItem::FolderList, SyncItem::Acl("a".to_owned())] {
+            for number in 0..FINDINGS_MAX + 7 {
+                report.note(item.clone(), number);
+            }
+        }
+        report.merge_notes_into(&mut notes);
+        report.merge_notes_into(&mut notes);
+        assert_eq!(notes.len(), 2 * FINDINGS_MAX + 1);
+        assert!(notes[2 * FINDINGS_MAX].contains(": 7;"));
+    }
 }

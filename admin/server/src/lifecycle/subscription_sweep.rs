@@ -1,8 +1,9 @@
-//! Binds the subscriptions that earlier releases stored by name, before a rename can break them.
+//! Binds the names in the subscriptions and scripts of earlier releases, before a rename breaks them.
 
-use std::time::Duration;
+use std::{collections::HashSet, time::Duration};
 
 use mailrook_store_api::{
+    meta::PolicySubject,
     shared_state::{Codec, Setting},
     subscriptions::SharedSubscriptions,
 };
@@ -30,6 +31,7 @@ impl RequestHandler {
             return Ok(());
         }
         let (mut after, mut failure, mut pages) = (None, None, 0);
+        let mut scopes = HashSet::from([PolicySubject::Site]);
         loop {
             let records = self.account_records(None, after, PAGE).await?;
             let Some(last) = records.last() else { break };
@@ -37,6 +39,7 @@ impl RequestHandler {
             pages += 1;
             let mut tasks: Vec<ShardTask<'_, ()>> = Vec::new();
             for record in &records {
+                scopes.insert(PolicySubject::Domain(record.address.domain.clone()));
                 tasks.push((
                     record.shard,
                     Box::pin(self.bind_subscriptions_of(record.id)),
@@ -44,6 +47,9 @@ impl RequestHandler {
             }
             let results = run_on_shards(tasks, READ_TIMEOUT).await;
             failure = failure.or(results.into_iter().find_map(Result::err));
+        }
+        for scope in scopes {
+            self.sieve.record_earlier_names(scope).await?;
         }
         if failure.is_none() && pages > 1 {
             IS_DONE.put(&*self.directory, Some(&true)).await?;
@@ -61,6 +67,9 @@ impl RequestHandler {
     }
 
     async fn bind_subscriptions_of(&self, user: AccountId) -> Result<(), AdminError> {
+        self.sieve
+            .record_earlier_names(PolicySubject::Account(user))
+            .await?;
         self.shared_subscriptions(user).list(None).await?;
         Ok(())
     }

@@ -2,8 +2,8 @@
 
 use mailrook_sieve_store::ScriptRef;
 use mailrook_store_api::{
-    MailstoreCalls,
-    meta::{PolicyKey, PolicyKind, PolicySubject},
+    AccountDirectory, MailstoreCalls,
+    meta::{MetaCommand, PolicyKey, PolicyKind, PolicySubject},
     namespaces::{NamespaceCache, NamespaceLayout, NamespacePolicy},
     policies,
     shard::{
@@ -13,7 +13,7 @@ use mailrook_store_api::{
 };
 use mailrook_types::{Feature, Flags, MailboxId, MailboxName, Rights, RightsUpdate, SystemFlags};
 
-use super::rig::{A, B, Rig, mail};
+use super::rig::{A, B, Rig, address, mail};
 
 const SHARED: &str = "Other Users/b@example.test/Archive";
 
@@ -282,5 +282,61 @@ async fn webmail_rule_follows_its_folder_but_no_successor() {
         }
         rig.deliver(&rig.node(), &mail(1)).await;
         assert_eq!(rig.count(A, "Paid").await, 1);
+        if !is_bound {
+            let successor = MailboxRef::Id(rig.create(A, "Bills").await);
+            let share = account_operation::set_acl(
+                successor,
+                AclGrantee::Anyone,
+                RightsUpdate::Replace,
+                Rights::READ,
+            );
+            rig.write(A, share).await;
+            rig.deliver(&rig.node(), &mail(2)).await;
+            assert_eq!(rig.count(A, "Bills").await, 0);
+        }
+    }
+}
+
+#[tokio::test]
+async fn shared_name_follows_its_owner_until_it_is_saved_again() {
+    for written in [SHARED, "user.b.Archive"] {
+        let rig = Rig::new().await;
+        rig.publish("", false).await;
+        rig.share("lri").await;
+        let script = format!(r#"fileinto "{written}";"#);
+        rig.script(A, &script).await;
+        let (from, to) = (address(B), address("c@example.test"));
+        rig.cluster
+            .command(MetaCommand::RenameAccount { from, to })
+            .await
+            .unwrap();
+        rig.add_account(B).await;
+        rig.share("lri").await;
+        rig.deliver(&rig.node(), &mail(1)).await;
+        assert_eq!(rig.queued_for("c@example.test").await.len(), 1);
+        rig.script(A, &script).await;
+        rig.deliver(&rig.node(), &mail(2)).await;
+        assert_eq!(rig.queued_for(B).await.len(), 1);
+    }
+}
+
+#[tokio::test]
+async fn earlier_script_stays_personal_and_is_told_the_public_name() {
+    for (prefix, written) in [("Public.", "Public.News"), ("", "News")] {
+        let rig = Rig::new().await;
+        rig.create(A, written).await;
+        rig.script(A, &format!(r#"fileinto "{written}";"#)).await;
+        rig.publish(prefix, true).await;
+        let owner = PolicySubject::Account(rig.id(A).await);
+        rig.store.record_earlier_names(owner).await.unwrap();
+        rig.write(
+            A,
+            account_operation::rename_mailbox(name(written), name("Old")),
+        )
+        .await;
+        rig.deliver(&rig.node(), &mail(1)).await;
+        assert_eq!(rig.queued().await.len(), 0);
+        let notice = rig.inbox().await[1].replace("=\r\n", "");
+        assert!(notice.contains("b@example.test/Public"), "{notice}");
     }
 }

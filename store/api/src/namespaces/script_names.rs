@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use mailrook_meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject};
+use mailrook_types::{AccountId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{NamespaceCache, scopes_of};
@@ -23,6 +24,9 @@ const VARIABLE: &str = "${";
 pub struct ScriptNames {
     /// Each name as it is written, with true if it means a shared mailbox.
     pub names: BTreeMap<String, bool>,
+    /// Account of each name that contains an owner's address, with its creation time.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub owners: BTreeMap<String, (AccountId, Timestamp)>,
 }
 
 impl Policy for ScriptNames {
@@ -30,19 +34,28 @@ impl Policy for ScriptNames {
 }
 
 impl ScriptNames {
-    /// True if the name means a shared mailbox. A name with variables stands for all names that begin
-    /// with the text before them.
+    /// True if the name means a shared mailbox.
     pub fn is_shared(&self, name: &str) -> bool {
-        if let Some(is_shared) = self.names.get(name) {
-            return *is_shared;
-        }
-        let matching = self.names.iter().filter_map(|(written, is_shared)| {
-            let (head, _) = written.split_once(VARIABLE)?;
-            let matches = name.get(..head.len())?.eq_ignore_ascii_case(head);
-            matches.then_some((head.len(), *is_shared))
-        });
-        matching.max().is_some_and(|(_, is_shared)| is_shared)
+        look_up(&self.names, name) == Some(true)
     }
+
+    /// Returns the account that the address in a name meant, with its creation time.
+    pub fn owner(&self, name: &str) -> Option<(AccountId, Timestamp)> {
+        look_up(&self.owners, name)
+    }
+}
+
+/// Finds a name's entry. One with variables stands for all names that begin with the text before them.
+fn look_up<T: Copy>(entries: &BTreeMap<String, T>, name: &str) -> Option<T> {
+    if let Some(value) = entries.get(name) {
+        return Some(*value);
+    }
+    let matching = entries.iter().filter_map(|(written, value)| {
+        let (head, _) = written.split_once(VARIABLE)?;
+        let matches = name.get(..head.len())?.eq_ignore_ascii_case(head);
+        matches.then_some((head.len(), *value))
+    });
+    matching.max_by_key(|it| it.0).map(|it| it.1)
 }
 
 pub(super) type ScriptNameIndex = HashMap<PolicyKey, ScriptNames>;
@@ -116,7 +129,8 @@ mod tests {
 
     #[test]
     fn record_keeps_its_format_and_an_exact_name_wins() {
-        let golden = r#"{"names":{"Public.${list}":true,"Public.Mine":false}}"#;
+        let golden =
+            r#"{"names":{"Public.${list}":true,"Public.Mine":false},"owners":{"x":[2,3]}}"#;
         let names: ScriptNames = serde_json::from_str(golden).unwrap();
         assert_eq!(serde_json::to_string(&names).unwrap(), golden);
         let shared = ["Public.News", "Public.Mine", "Shared.bob"].map(|name| names.is_shared(name));

@@ -229,12 +229,10 @@ impl Site {
                 };
             }
             Some(ScriptAction::File) => true,
-            Some(ScriptAction::FileShared(owner, address)) => {
-                let mut parties = existing(owner);
-                // A shared mailbox has one name, with its owner's current address.
-                parties.retain(|_| self.accounts[owner].address == *address);
+            Some(ScriptAction::FileShared(owner, _)) => {
+                // The name follows a renamed owner.
                 forwards.push(Forward {
-                    parties,
+                    parties: existing(owner),
                     is_filing: true,
                 });
                 false

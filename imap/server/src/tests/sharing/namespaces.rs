@@ -161,3 +161,30 @@ async fn names_that_clients_cannot_use_are_refused() {
     let rig = site().await;
     rig.logged_in().await.play(script).await;
 }
+
+#[tokio::test]
+async fn subscriptions_follow_a_renamed_domain() {
+    let rig = site().await;
+    let (mut owner, mut bob) = (rig.logged_in().await, rig.logged_in_as(BOB).await);
+    let script = "C1: a1 CREATE Public.News
+        S1: a1 OK ...
+        C1: a2 SETACL Public.News user2 lr
+        S1: a2 OK ...
+        C2: b1 SUBSCRIBE Public.News
+        S2: b1 OK ...";
+    play(&mut [&mut owner, &mut bob], script).await;
+    let [from, to] =
+        ["example.test", "new.test"].map(|name| mailrook_types::Domain::parse(name).unwrap());
+    let reply = rig
+        .twin
+        .command(MetaCommand::RenameDomain { from, to })
+        .await;
+    assert!(
+        format!("{reply:?}").contains("is_complete: true"),
+        "{reply:?}"
+    );
+    let script = r#"C: b2 LSUB "" *News
+        S: * LSUB () "." Public.News
+        S: b2 OK ..."#;
+    bob.play(script).await;
+}
