@@ -7,7 +7,7 @@ use mailrook_admin_api::{
     BackupStatus, CertificateInfo, ClusterStatus, FailedOrderInfo, Finding, LocalClusterView,
     PeerNodeStatus, ServerStatus, Severity, Subsystem, list_shards,
 };
-use mailrook_types::ShardId;
+use mailrook_types::{ShardId, link_errors};
 
 use super::{certificate::renewed_before, findings_builder::FindingsBuilder, loss_forecast, queue};
 
@@ -110,14 +110,14 @@ pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
 /// True if the peer rejects this node as removed.
 fn reports_removal(peer: &PeerNodeStatus) -> bool {
     let cause = peer.trouble.as_deref().unwrap_or_default();
-    cause.contains("rejected by the peer") && cause.contains("was removed from the cluster")
+    cause.contains(link_errors::REJECTED_BY_PEER) && cause.contains(link_errors::NODE_REMOVED)
 }
 
 /// True if the peer responds with a certificate that is not from the cluster's CA, as an empty node
 /// does.
 fn lacks_credentials(peer: &PeerNodeStatus) -> bool {
     let cause = peer.trouble.as_deref().unwrap_or_default();
-    cause.contains("UnknownIssuer")
+    cause.contains(link_errors::UNKNOWN_ISSUER)
 }
 
 fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {

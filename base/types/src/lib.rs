@@ -15,6 +15,7 @@ mod flags;
 mod ids;
 mod jwt_algorithm;
 mod label;
+pub mod link_errors;
 mod mailbox_name;
 mod message;
 pub mod message_memory;

@@ -22,7 +22,7 @@ use mailrook_kv::{decode, encode};
 use mailrook_meta::{NodeRecord, NodeState};
 use mailrook_store_client::KnownPeers;
 use mailrook_transport::{PeerRejection, PeerRejectionCode};
-use mailrook_types::NodeId;
+use mailrook_types::{NodeId, link_errors};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -452,10 +452,11 @@ impl MemberList {
             return Ok(());
         };
         let words = format!(
-            "{} was removed from the cluster and cannot rejoin: its data may be missing writes \
+            "{} {} and cannot rejoin: its data may be missing writes \
              acknowledged since its removal. Its data directory is left unchanged; with an empty \
              data directory, it can join as a new node",
-            known.name
+            known.name,
+            link_errors::NODE_REMOVED
         );
         let code = PeerRejectionCode::Removed;
         Err(PeerRejection {

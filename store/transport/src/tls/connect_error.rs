@@ -2,6 +2,7 @@
 
 use std::io;
 
+use mailrook_types::link_errors;
 use thiserror::Error;
 
 use crate::PeerRejection;
@@ -16,7 +17,7 @@ pub enum ConnectError {
     #[error("TLS: {0}")]
     Tls(io::Error),
     /// The peer rejected this node.
-    #[error("rejected by the peer: {0}")]
+    #[error("{prefix}: {0}", prefix = link_errors::REJECTED_BY_PEER)]
     RejectedByPeer(PeerRejection),
     /// This node rejected the peer.
     #[error(transparent)]

@@ -16,7 +16,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::{FutureExt, future::FusedFuture};
-use mailrook_types::NodeId;
+use mailrook_types::{NodeId, link_errors};
 use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use tokio::{
@@ -299,7 +299,8 @@ impl NodeConnection {
                     .on_rejected(self.peer(), &rejection);
             }
             return Err(ConnectionEnd::ClosedByPeer(format!(
-                "rejected by the peer: {rejection}"
+                "{}: {rejection}",
+                link_errors::REJECTED_BY_PEER
             )));
         }
         let Frame { kind, id, body } = frame;

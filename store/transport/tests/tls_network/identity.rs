@@ -9,7 +9,7 @@ use mailrook_transport::{
     ClusterCa, ClusterCertificateError, ClusterNetwork, LinkState, NODE_VALIDITY, NodePrivateKey,
     PeerRejectionCode, TlsCredentials, TlsNetwork, TrafficClass, WireVersionRange,
 };
-use mailrook_types::{NodeId, Timestamp};
+use mailrook_types::{NodeId, Timestamp, link_errors};
 
 use crate::{
     raw::{HELLO, JOIN, PING, PONG, REPLY, REQUEST, Raw, Said},
@@ -73,8 +73,8 @@ async fn node_of_another_ca_is_refused() {
     let (one, two) = (node(&ca, 1).await, node(&other, 2).await);
     one.knows(&two);
     two.knows(&one);
-    one.trouble(two.id, "UnknownIssuer").await;
-    two.trouble(one.id, "UnknownIssuer").await;
+    one.trouble(two.id, link_errors::UNKNOWN_ISSUER).await;
+    two.trouble(one.id, link_errors::UNKNOWN_ISSUER).await;
     assert_eq!(one.network.link_state(two.id), LinkState::Down);
     // Not even if the other side trusts us: each side decides for itself.
     let (certificate, key) = certificate(&other, 2, NODE_VALIDITY);
@@ -354,7 +354,7 @@ async fn removing_a_ca_closes_its_connections() {
     raw.rejected("issued by a CA that is no longer trusted")
         .await;
     // The connections that this node opened end too, because the other one still uses the old CA.
-    one.trouble(two.id, "UnknownIssuer").await;
+    one.trouble(two.id, link_errors::UNKNOWN_ISSUER).await;
     assert!(one.ask(&two, TrafficClass::Store, "echo x").await.is_err());
 }
 
@@ -384,7 +384,7 @@ async fn ca_rotation_does_not_interrupt_calls() {
     // A node that missed the rotation is locked out.
     let three = node(&old, 3).await;
     three.knows(&two);
-    three.trouble(two.id, "UnknownIssuer").await;
+    three.trouble(two.id, link_errors::UNKNOWN_ISSUER).await;
     let error = two
         .network
         .replace_credentials(&credentials(&new, 3, &[&new]))
