@@ -159,10 +159,16 @@ impl SieveTransfer<'_> {
         };
         if vacation != live.vacation && (vacation.enabled || self.is_new) {
             let state = if vacation.enabled { "on" } else { "off" };
-            let call =
-                AdminRequest::vacation_set(address.clone(), vacation, past.vacation.is_enabled);
-            self.change_setting(&format!("vacation reply ({state})"), || {
+            let set = |force: bool| {
+                let call = AdminRequest::vacation_set(address.clone(), vacation.clone(), force);
                 restore.server.send(call)
+            };
+            self.change_setting(&format!("vacation reply ({state})"), || {
+                // Version 0.3.0 rejects `force`, and needs none for a blank or expired reply.
+                match set(false) {
+                    Err(RestoreError::Refused(_)) => set(true),
+                    result => result,
+                }
             })?;
         }
         let (mut forwarding, gone) =
