@@ -1,6 +1,6 @@
 //! Notices that a server sends in place of a message. The FETCH still succeeds.
 
-use mailrook_mime::{decode_header, parse_header_fields, unfold};
+use mailrook_mime::{decode_header, parse_header_fields};
 
 /// Courier's substitute for a message whose file it cannot open.
 const COURIER: &[u8] = b"From: System Administrator <root@localhost>\r\n\
@@ -23,8 +23,7 @@ fn is_exchange_notice(message: &[u8]) -> bool {
     if field("Received").is_some() {
         return false;
     }
-    let text =
-        |name: &str| field(name).map_or_else(String::new, |it| decode_header(&unfold(it.value)));
+    let text = |name: &str| field(name).map_or_else(String::new, |it| decode_header(it.value));
     let (from, subject) = (text("From"), text("Subject"));
     let signs = [
         from.contains("Microsoft") && (from.contains("Exchange") || from.contains("Outlook")),
