@@ -12,6 +12,7 @@ use mailrook_admin_api::{
     AdminClient, AdminRequest, BayesClassification, BayesStatistics, BayesTrainingMessage, Pages,
 };
 use mailrook_filter_tokens::MessageTokens;
+use mailrook_migrate_formats::mbox::AmbiguousFrom;
 use mailrook_types::{Address, BlobHash, TrainingLabel};
 
 use super::{
@@ -113,6 +114,9 @@ pub struct TrainingInput {
     /// Files, directories, or mailboxes as ADDRESS/MAILBOX
     #[arg(required = true, value_name = "FILE|DIR|MAILBOX")]
     what: Vec<String>,
+    /// Meaning of mbox `From ` lines that may or may not start a message (default: refuse the file)
+    #[arg(long, value_name = "MEANING", value_parser = crate::ambiguous_from_parser())]
+    ambiguous_from: Option<AmbiguousFrom>,
     /// Also add the messages that are read from files to this user's training data
     #[arg(long = "account", alias = "user", value_name = "ADDRESS", value_parser = Address::parse)]
     user: Option<Address>,
@@ -219,8 +223,7 @@ fn learn(
                     learn_mailbox(&client, &user, mailbox, label, &mut learnt).await?;
                 }
                 None => {
-                    let skipped =
-                        learn_files(&client, path, &from.user, label, &mut learnt).await?;
+                    let skipped = learn_files(&client, path, from, label, &mut learnt).await?;
                     report_skipped(context, &skipped);
                 }
             }
@@ -283,18 +286,19 @@ async fn learn_mailbox(
 async fn learn_files(
     client: &AdminClient,
     path: &Path,
-    user: &Option<Address>,
+    from: &TrainingInput,
     label: Option<TrainingLabel>,
     sum: &mut TrainingResult,
 ) -> Result<Vec<(PathBuf, &'static str)>, CliError> {
     let mut messages = Vec::new();
+    let user = &from.user;
     let MessageFiles { files, mut skipped } =
         MessageFiles::find(path).map_err(|error| unreadable(path, &error))?;
     for file in files {
         let octets = fs::read(&file).map_err(|error| unreadable(&file, &error))?;
-        message_files::check_boundaries(&octets)
+        message_files::check_boundaries(&octets, from.ambiguous_from)
             .map_err(|why| CliError::Refused(format!("cannot read {}: {why}", file.display())))?;
-        let found = match message_files::messages(&octets) {
+        let found = match message_files::messages(&octets, from.ambiguous_from) {
             Ok(found) => found,
             Err(reason) if file == path => {
                 return Err(CliError::Refused(format!(

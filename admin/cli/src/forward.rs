@@ -25,6 +25,9 @@ pub enum Command {
         /// Also deliver the mail to the account
         #[arg(long)]
         keep_copy: bool,
+        /// If the account is disabled, suspend remote targets until it is enabled
+        #[arg(long)]
+        suspend_if_disabled: bool,
     },
     /// Show an account's forwarding
     #[command(after_help = "Example:\n  mailrook account forward show alice@example.org")]
@@ -51,9 +54,10 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             address,
             targets,
             keep_copy,
+            suspend_if_disabled,
         } => (
             address.clone(),
-            AdminRequest::forward_set(address, targets, keep_copy, false),
+            AdminRequest::forward_set(address, targets, keep_copy, suspend_if_disabled),
         ),
         Command::Off { address } => (
             address.clone(),

@@ -90,6 +90,7 @@ pub use backup::{BackupCommand, run_backup};
 pub use cluster::{ClusterCommand, NodeCommand, run_cluster, run_node};
 pub use doctor::troubles_text;
 pub use domain::all as list_domains;
+pub use message_files::ambiguous_from_parser;
 pub use output::{Output, counted, human_bytes, one_line, shard_name, table};
 pub use random_password::generate as generate_password;
 pub use remote::RemoteArguments;

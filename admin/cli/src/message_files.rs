@@ -5,7 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use mailrook_migrate_formats::mbox::{RawMessage, Splitter, starts_with_field};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use mailrook_migrate_formats::mbox::{AmbiguousFrom, RawMessage, Splitter, starts_with_field};
 
 const MBOX_FROM: &[u8] = b"From ";
 
@@ -64,11 +65,19 @@ impl MessageFiles {
     }
 }
 
-/// Splits a file into its messages.
+/// Returns the parser for the values of `--ambiguous-from`.
+pub fn ambiguous_from_parser() -> impl TypedValueParser<Value = AmbiguousFrom> {
+    PossibleValuesParser::new(["separator", "text"]).map(|name: String| match name.as_str() {
+        "separator" => AmbiguousFrom::Separator,
+        _ => AmbiguousFrom::Text,
+    })
+}
+
+/// Splits a file into its messages. `meaning` applies to ambiguous `From ` lines.
 ///
 /// # Errors
 /// Returns the reason why the file is not mail.
-pub fn messages(file: &[u8]) -> Result<Vec<&[u8]>, &'static str> {
+pub fn messages(file: &[u8], meaning: Option<AmbiguousFrom>) -> Result<Vec<&[u8]>, &'static str> {
     let file = file.strip_prefix("\u{feff}".as_bytes()).unwrap_or(file);
     if COMPRESSED.iter().any(|magic| file.starts_with(magic)) {
         return Err("the file is compressed; decompress it first");
@@ -93,18 +102,24 @@ pub fn messages(file: &[u8]) -> Result<Vec<&[u8]>, &'static str> {
     }
     let slice =
         |raw: RawMessage| &rest[raw.offset as usize + raw.separator.len()..][..raw.content.len()];
-    let messages = Splitter::new(rest, rest.len())?.map(|raw| raw.map(slice));
-    messages
+    let mut splitter = Splitter::new(rest, rest.len())?;
+    if let Some(meaning) = meaning {
+        splitter = splitter.with_meaning(meaning, &Splitter::new(rest, rest.len())?.survey());
+    }
+    splitter
+        .map(|raw| raw.map(slice))
         .collect::<Result<_, _>>()
         .map_err(|_| "the mbox cannot be split into messages")
 }
 
 /// Fails if the file is an mbox whose messages cannot be told apart without a guess.
-pub fn check_boundaries(file: &[u8]) -> Result<(), String> {
-    let splitter = Splitter::new(file, file.len()).ok();
+pub fn check_boundaries(file: &[u8], meaning: Option<AmbiguousFrom>) -> Result<(), String> {
+    let splitter = Splitter::new(file, file.len())
+        .ok()
+        .filter(|_| meaning.is_none());
     match splitter.and_then(|splitter| splitter.survey().ambiguity()) {
         Some(ambiguity) => Err(format!(
-            "{ambiguity}; split the file there if it does, and otherwise put a space before `From `"
+            "{ambiguity}; use --ambiguous-from separator or --ambiguous-from text"
         )),
         None => Ok(()),
     }
@@ -115,7 +130,7 @@ mod tests {
     use super::*;
 
     fn split(file: &str) -> Vec<&str> {
-        let messages = messages(file.as_bytes()).unwrap().into_iter();
+        let messages = messages(file.as_bytes(), None).unwrap().into_iter();
         messages
             .map(|message| std::str::from_utf8(message).unwrap())
             .collect()
@@ -148,21 +163,25 @@ mod tests {
     #[test]
     fn ambiguous_mbox_is_refused_with_the_line() {
         let file = b"From a Tue Mar  3 09:00:00 2015\nTo: a\n\nFrom b\nTo: b\n";
-        assert!(check_boundaries(file).unwrap_err().contains("line 4"));
-        assert_eq!(check_boundaries(b"To: a\n\nFrom b\nTo: b\n"), Ok(()));
+        assert!(check_boundaries(file, None).unwrap_err().contains("line 4"));
+        assert_eq!(check_boundaries(b"To: a\n\nFrom b\nTo: b\n", None), Ok(()));
+        for (meaning, count) in [(AmbiguousFrom::Text, 1), (AmbiguousFrom::Separator, 2)] {
+            assert_eq!(check_boundaries(file, Some(meaning)), Ok(()));
+            assert_eq!(messages(file, Some(meaning)).unwrap().len(), count);
+        }
     }
 
     #[test]
     fn files_that_are_not_mail_are_refused_with_the_cause() {
         let old_mac = b"From a\rA: 1\r\rb\r\rFrom c\rA: 2\r\rd\r";
-        assert!(messages(old_mac).unwrap_err().contains("bare CR"));
+        assert!(messages(old_mac, None).unwrap_err().contains("bare CR"));
         assert!(
-            messages(b"\x1f\x8b\x08\0")
+            messages(b"\x1f\x8b\x08\0", None)
                 .unwrap_err()
                 .contains("compressed")
         );
         assert!(
-            messages(b"3 V1798261524 N4\n1 :a\n")
+            messages(b"3 V1798261524 N4\n1 :a\n", None)
                 .unwrap_err()
                 .contains("neither")
         );

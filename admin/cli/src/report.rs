@@ -9,6 +9,7 @@ use mailrook_admin_api::{
     ReportRequest, ReportSelection, TlsFailure, TlsSessions, TlsSummary,
 };
 use mailrook_config::TimeSpan;
+use mailrook_migrate_formats::mbox::AmbiguousFrom;
 use mailrook_types::{Address, Domain};
 use serde_json::json;
 
@@ -48,6 +49,9 @@ pub enum Command {
         /// Reports (XML or JSON, plain or in gzip or zip), messages, mbox files or directories
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
+        /// Meaning of mbox `From ` lines that may or may not start a message (default: refuse the file)
+        #[arg(long, value_name = "MEANING", value_parser = crate::ambiguous_from_parser())]
+        ambiguous_from: Option<AmbiguousFrom>,
     },
     /// Choose the accounts whose mail is searched for DMARC and TLS reports
     #[command(subcommand)]
@@ -101,7 +105,10 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         Command::Tls(arguments) => {
             summarize(ReportRequest::tls(arguments.into()), tls_text, context)
         }
-        Command::Import { files } => report_import::run(&files, context),
+        Command::Import {
+            files,
+            ambiguous_from,
+        } => report_import::run(&files, ambiguous_from, context),
         Command::Mailbox(command) => run_mailbox(command, context),
     }
 }

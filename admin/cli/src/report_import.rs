@@ -9,6 +9,7 @@ use std::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use flate2::{Compression, write::GzEncoder};
 use mailrook_admin_api::{ImportedReport, REPORT_FILE_BYTES_MAX, ReportDescription, ReportRequest};
+use mailrook_migrate_formats::mbox::AmbiguousFrom;
 use serde::Serialize;
 
 use super::{
@@ -29,9 +30,14 @@ struct Outcome {
 }
 
 /// Imports the reports in files and directories. A rejected report does not stop the others.
-pub(super) fn run(paths: &[PathBuf], context: &Context) -> Result<(), CliError> {
+pub(super) fn run(
+    paths: &[PathBuf],
+    meaning: Option<AmbiguousFrom>,
+    context: &Context,
+) -> Result<(), CliError> {
     let mut outcomes = Vec::new();
-    let sent = (paths.iter()).try_for_each(|path| import_path(path, context, &mut outcomes));
+    let sent =
+        (paths.iter()).try_for_each(|path| import_path(path, meaning, context, &mut outcomes));
     context
         .output
         .print(&outcomes, || outcomes.iter().map(line).collect());
@@ -50,6 +56,7 @@ pub(super) fn run(paths: &[PathBuf], context: &Context) -> Result<(), CliError> 
 
 fn import_path(
     path: &Path,
+    meaning: Option<AmbiguousFrom>,
     context: &Context,
     outcomes: &mut Vec<Outcome>,
 ) -> Result<(), CliError> {
@@ -71,7 +78,8 @@ fn import_path(
     }
     for file in found.files {
         let name = file.display().to_string();
-        let checked = read(&file).and_then(|content| check_boundaries(&content).map(|()| content));
+        let checked =
+            read(&file).and_then(|content| check_boundaries(&content, meaning).map(|()| content));
         let content = match checked {
             Ok(content) => content,
             Err(cause) => {
@@ -80,7 +88,9 @@ fn import_path(
             }
         };
         // The server recognises everything but an mbox.
-        let mail = messages(&content).ok().filter(|mail| !mail.is_empty());
+        let mail = messages(&content, meaning)
+            .ok()
+            .filter(|mail| !mail.is_empty());
         let inputs = mail.unwrap_or_else(|| vec![&content[..]]);
         for (number, input) in (1..).zip(&inputs) {
             let name = match inputs.len() {

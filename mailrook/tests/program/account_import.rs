@@ -138,6 +138,9 @@ fn account_with_allow_nets_is_disabled_and_its_forwarding_suspended() {
     }
     let shown = json_of(&dev, &["account", "forward", "show", "ann@example.test"]);
     assert!(shown.to_string().contains("is disabled"), "{shown}");
+    let set = "account forward set --suspend-if-disabled ann@example.test home@remote.test";
+    let shown = json_of(&dev, &Vec::from_iter(set.split(' ')));
+    assert!(shown.to_string().contains("is disabled"), "{shown}");
     assert_eq!(dev.end(Signal::TERM), Some(0));
 }
 

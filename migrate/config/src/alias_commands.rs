@@ -44,9 +44,11 @@ fn add_alias(address: &Address, site: &Site, plan: &mut Plan) {
     let others = targets.iter().filter(|to| to.to_lowercase() != *address);
     let operands: Vec<&Address> = [address].into_iter().chain(others).collect();
     let keeps_copy = operands.len() <= targets.len();
+    // The commands may run after the account has been disabled.
+    let suspend = "--suspend-if-disabled";
     let words: &[&str] = match (keeps_copy, site.mailboxes.contains(address)) {
-        (true, _) => &["account", "forward", "set", "--keep-copy"],
-        (false, true) => &["account", "forward", "set"],
+        (true, _) => &["account", "forward", "set", suspend, "--keep-copy"],
+        (false, true) => &["account", "forward", "set", suspend],
         (false, false) => &["alias", "add"],
     };
     plan.command(Step::Aliases, words, &operands);

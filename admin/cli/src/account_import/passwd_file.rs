@@ -73,10 +73,12 @@ fn read_line(number: usize, line: &str, defaults: &Defaults, file: &mut AccountF
     let scheme = shadow.map(|_| "CRYPT").or(defaults.scheme.as_deref());
     let password = if has_no_password { "" } else { unlocked };
     let read = values::password(password, scheme, user).and_then(|password| {
-        if matches!(password, Some(ImportedSecret::Plaintext(_))) && !are_ids(field(2), field(3)) {
+        if matches!(password, Some(ImportedSecret::Plaintext(_)))
+            && defaults.format.dialect.is_none()
+            && (!are_ids(field(2), field(3)) || has_late_ids(&fields)) {
             return Err(
-                "the password may contain a colon; write it in Base64 after {PLAIN.B64}, or give \
-                 the line both a uid and a gid"
+                "the password may contain a colon; write it in Base64 after {PLAIN.B64}, or specify \
+                 --dialect csv if it does not"
                     .to_owned(),
             );
         }
@@ -102,6 +104,18 @@ fn are_ids(uid: &str, gid: &str) -> bool {
     let mut chars = uid.chars().chain(gid.chars());
     chars.all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
         && (uid.is_empty() || !gid.is_empty())
+}
+
+/// True if a uid and a gid seem to follow their place, as after a password with colons.
+fn has_late_ids(fields: &[&str]) -> bool {
+    let field = |index: usize| fields.get(index).map_or("", |text| text.trim());
+    let is_number = |index: usize| field(index).parse::<u32>().is_ok();
+    let is_pair = |at: usize| {
+        (is_number(at) && is_number(at + 1))
+            || (!field(at).is_empty() && field(at) == field(at + 1))
+    };
+    let has_home = field(5).contains('/');
+    !has_home && ((field(2) != field(3) && is_pair(3)) || is_pair(4) || is_pair(5))
 }
 
 /// For a line of shadow(5), returns the day on which the account expires, if it does.

@@ -279,7 +279,7 @@ impl<'a> Record<'a> {
                 Column::Aliases | Column::Targets | Column::Networks => false,
                 // Microsoft's principal name is a login, which only looks like an address.
                 Column::Address => {
-                    (has_same_name || other.contains('@'))
+                    (has_same_name || (other.contains('@') && header.names[at] != "alias"))
                         && header.names[at] != "userprincipalname"
                         && !other.eq_ignore_ascii_case(value)
                 }

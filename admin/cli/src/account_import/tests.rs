@@ -478,6 +478,23 @@ fn parts_of_a_value_do_not_become_records() {
 }
 
 #[test]
+fn colon_in_a_password_is_noticed_by_the_shifted_ids() {
+    for (rest, fails) in [
+        ("pa:ss:5000:5000", true),
+        ("pa:12:5000:8::/srv/a", true),
+        ("p:a:ss:vmail:vmail", true),
+        ("pass:vmail:5000", false),
+        ("pass:5000:5000:4711", false),
+        ("pass:1001:100:4711:/home/a:/bin/sh", false),
+    ] {
+        let text = format!("a@a.test:{{PLAIN}}{rest}\n");
+        let has_failed = |option: &str| lines(&text, &with_options(option))[0].contains("Failed");
+        assert_eq!(has_failed(""), fails, "{rest}");
+        assert!(!has_failed("--dialect csv"), "{rest}");
+    }
+}
+
+#[test]
 fn aliases_of_a_failed_account_fail_too() {
     let text = b"email,name,aliases\na@a.test,Ann,ann\na@a.test,Al,al\n";
     let mut rows = file(text, &plaintext()).unwrap().rows;

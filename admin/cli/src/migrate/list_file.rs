@@ -121,6 +121,7 @@ fn rows(
         })?;
         return Ok(rows);
     }
+    let is_padded = is_padded(text);
     for (number, line) in (1..).zip(text.lines()) {
         let first = line.trim().split(SEPARATORS).next().unwrap_or_default();
         let is_empty = line
@@ -132,35 +133,47 @@ fn rows(
                 skipped.push((number, COMMENT))
             }
             _ if is_empty || first == "sep=" => {}
-            _ => rows.push((number, from_line(line, options))),
+            _ => rows.push((number, from_line(line, is_padded, options))),
         }
     }
     Ok(rows)
 }
 
+/// True if a space precedes every password of a list without a header row.
+fn is_padded(text: &str) -> bool {
+    text.lines()
+        .filter(|line| !line.trim_start().starts_with('#'))
+        .filter_map(|line| line.split(SEPARATORS).nth(1))
+        .all(|cell| cell.is_empty() || cell.starts_with(' '))
+}
+
 fn from_record(record: &Record<'_>, options: &FormatOptions) -> Parsed {
-    let password = record.password(true)?;
-    let password = if password.trim().is_empty() {
-        ""
-    } else {
-        password
-    };
+    let password = check_spaces(record.password(true)?, options)?;
+    account(record.user(), record.get(Column::BackendLogin), password)
+}
+
+/// Returns the password, unless spaces around it may or may not belong to it.
+fn check_spaces<'a>(password: &'a str, options: &FormatOptions) -> Result<&'a str, String> {
+    if password.trim().is_empty() {
+        return Ok("");
+    }
     if password != password.trim() && options.dialect.is_none() {
         return Err(
             "the password begins or ends with a space; remove it, or specify --dialect csv"
                 .to_owned(),
         );
     }
-    account(record.user(), record.get(Column::BackendLogin), password)
+    Ok(password)
 }
 
-fn from_line(line: &str, options: &FormatOptions) -> Parsed {
+fn from_line(line: &str, is_padded: bool, options: &FormatOptions) -> Parsed {
     // An address has no separator, so the first one in the line is the right one.
     let separator = line.chars().find(|c| SEPARATORS.contains(c));
     let (cells, _) = csv_record::read(line, separator.unwrap_or(','))?;
     let password = match cells.get(1) {
         Some(cell) if cell.is_quoted || options.dialect.is_some() => cell.text.as_str(),
-        Some(cell) => cell.trimmed(),
+        Some(cell) if is_padded => check_spaces(cell.text.trim_start(), options)?,
+        Some(cell) => check_spaces(&cell.text, options)?,
         None => "",
     };
     let account = account(cells[0].trimmed(), None, password)?;
@@ -280,6 +293,21 @@ mod tests {
                 "seed {seed}"
             );
         }
+    }
+
+    #[test]
+    fn only_consistent_padding_is_trimmed_from_passwords() {
+        let padded = b"a@x.org, p\nb@x.org, \" q \"\nc@x.org,\n";
+        assert_eq!(parsed(padded), ["a@x.org//p", "b@x.org// q ", "c@x.org//"]);
+        for file in ["a@x.org,p\nb@x.org, q\n", "a@x.org, p\nb@x.org, q \n"] {
+            let error = accounts(file.as_bytes()).unwrap_err();
+            assert!(error.contains("line 2: the password"), "{error}");
+        }
+    }
+
+    #[test]
+    fn alias_column_does_not_compete_with_the_address() {
+        assert_eq!(parsed(b"email,alias\na@x.org,b@x.org\n"), ["a@x.org//"]);
     }
 
     #[test]

@@ -53,7 +53,8 @@ pub(super) fn load_message(path: &Path, warnings: &mut Vec<Problem>) -> Result<V
         false => fs::File::open(path).and_then(|mut opened| opened.read_to_end(&mut file)),
     };
     read.map_err(|error| Problem::in_file(path, &error))?;
-    let messages = message_files::messages(&file).map_err(|why| Problem::in_file(path, &why))?;
+    let messages =
+        message_files::messages(&file, None).map_err(|why| Problem::in_file(path, &why))?;
     let Some(first) = messages.first() else {
         return Err(Problem::in_file(path, &"the file is empty"));
     };

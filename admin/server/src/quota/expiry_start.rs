@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use mailrook_store_api::{
     SharedTables,
+    meta::AccountRecord,
     shard::MailboxInfo,
     shared_state::{Codec, Table},
     table_ids::EXPIRY_STARTS,
@@ -14,7 +15,8 @@ use mailrook_store_api::{
 use mailrook_types::{AccountId, MailboxId, SpecialUse, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::request_handler::AdminError;
+use super::usage::{ShardTask, run_on_shards};
+use crate::request_handler::{AdminError, RequestHandler};
 
 const STARTS: Table<ExpiryStarts> = Table::new(EXPIRY_STARTS, Codec::JSON);
 
@@ -49,6 +51,39 @@ struct Holder {
     special_use: SpecialUse,
     mailbox: Option<MailboxId>,
     since: Timestamp,
+}
+
+impl RequestHandler {
+    /// Keeps the records current while no mail expires, since a mailbox may lose its special use and
+    /// regain it before expiry is enabled. Other checks report a shard that does not answer.
+    pub(super) async fn observe_special_uses(
+        &self,
+        records: &[AccountRecord],
+        now: Timestamp,
+        timeout: Duration,
+    ) {
+        let mut tasks: Vec<ShardTask<'_, ()>> = Vec::new();
+        for record in records {
+            if record.home.is_here() {
+                tasks.push((
+                    record.shard,
+                    Box::pin(self.observe_trash_and_junk(record.id, now)),
+                ));
+            }
+        }
+        run_on_shards(tasks, timeout).await;
+    }
+
+    async fn observe_trash_and_junk(
+        &self,
+        account: AccountId,
+        now: Timestamp,
+    ) -> Result<(), AdminError> {
+        if let Some(list) = self.mailstore.mailboxes(account).await? {
+            ExpiryStarts::observe(&*self.tables, account, &list.mailboxes, now).await?;
+        }
+        Ok(())
+    }
 }
 
 impl ExpiryStarts {

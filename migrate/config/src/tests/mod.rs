@@ -447,7 +447,7 @@ fn json_commands_list_each_alias_after_its_targets() {
     let expected = [
         "domain add a.test",
         "account add --no-password ann@a.test",
-        "account forward set --keep-copy ann@a.test ann@home.test",
+        "account forward set --suspend-if-disabled --keep-copy ann@a.test ann@home.test",
         "alias add team@a.test ann@a.test",
         "alias add all@a.test team@a.test",
         "domain catch-all a.test all@a.test",

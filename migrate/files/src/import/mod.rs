@@ -9,9 +9,9 @@ mod folder;
 mod names;
 mod shares;
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use mailrook_admin_api::{AdminClient, AdminRequest};
-use mailrook_admin_cli::{CliError, Context};
+use mailrook_admin_cli::{CliError, Context, ambiguous_from_parser};
 use mailrook_migrate_formats::{Problem, Source, mbox::AmbiguousFrom};
 use mailrook_migrate_mailbox::{AccountMail, FolderList, MailError};
 use mailrook_types::{Address, MailboxName, Uid};
@@ -45,21 +45,14 @@ pub struct ImportArguments {
     #[arg(long)]
     allow_shared: bool,
     /// Meaning of mbox `From ` lines that may or may not start a message (default: refuse the file)
-    #[arg(long, value_name = "MEANING", value_enum)]
-    ambiguous_from: Option<FromLine>,
+    #[arg(long, value_name = "MEANING", value_parser = ambiguous_from_parser())]
+    ambiguous_from: Option<AmbiguousFrom>,
     /// Do not train the spam filter on the account's mail
     #[arg(long)]
     no_training: bool,
     /// Read all mail and show what would be imported, but change nothing
     #[arg(long)]
     dry_run: bool,
-}
-
-/// Values of `--ambiguous-from`.
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum FromLine {
-    Separator,
-    Text,
 }
 
 /// State of an import that all its folders share.
@@ -81,10 +74,7 @@ struct Import<'a> {
 pub fn run_import(arguments: &ImportArguments, context: &Context) -> Result<(), CliError> {
     let source = Source::open(arguments.from.format, &arguments.from.path);
     let mut source = source.map_err(|problem| CliError::Refused(problem.to_string()))?;
-    source.resolve_ambiguous_from(arguments.ambiguous_from.map(|meaning| match meaning {
-        FromLine::Separator => AmbiguousFrom::Separator,
-        FromLine::Text => AmbiguousFrom::Text,
-    }));
+    source.resolve_ambiguous_from(arguments.ambiguous_from);
     let mut report = Report::default();
     for problem in std::mem::take(&mut source.skipped) {
         report.warn(problem);

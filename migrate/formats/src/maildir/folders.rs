@@ -67,6 +67,9 @@ pub(crate) fn find_folders(root: &Path, source: &mut Source) -> Result<(), Probl
                     None => vec![decode_level(name)],
                 };
                 pending.push((path, [levels.clone(), own].concat()));
+            } else if name.ends_with(b"vacation.msg") {
+                let reason = "skipped as the text of a vacation reply";
+                source.skipped.push(Problem::at(&path, reason));
             } else if is_mail(&path) {
                 let reason = "this mail is not directly in `cur` or `new`; move a message there, \
                     and import an mbox file with mbox:FILE";

@@ -34,6 +34,7 @@ pub struct Survey {
     /// True if a message has no correct `Content-Length`.
     pub(super) lacks_length: bool,
     pub(super) ends_with_empty_line: bool,
+    pub(super) has_read_error: bool,
 }
 
 /// First line numbers of one kind.

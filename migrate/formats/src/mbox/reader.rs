@@ -11,7 +11,7 @@ use mailrook_types::{SystemFlags, Uid, UidValidity};
 
 use super::{
     EXPORT_FIELD, RawMessage, SplitError, Splitter, X_STATUS_LETTERS,
-    ambiguity::{AmbiguousFrom, Overrides},
+    ambiguity::AmbiguousFrom,
     needs_quoting,
     separator::{self, Origin},
     takeout,
@@ -56,19 +56,23 @@ pub(crate) fn open_file(
         Problem::at(path, error)
     });
     let mut file = files::open(path).map_err(failed)?;
-    verify(&file).map_err(failed)?;
-    let survey = split(file.try_clone().map_err(failed)?, &name)?.survey();
-    let overrides = match (survey.ambiguity(), ambiguous_from) {
-        (None, _) => Overrides::default(),
-        (Some(_), Some(meaning)) => survey.overrides(meaning),
+    let survey = split(file.try_clone().map_err(failed)?, &name).map(Splitter::survey);
+    file.rewind().map_err(failed)?;
+    // A complete survey has already verified the checksums of a compressed file.
+    if !matches!(&survey, Ok(survey) if !survey.has_read_error) {
+        verify(&file).map_err(failed)?;
+    }
+    let survey = survey?;
+    let splitter = match (survey.ambiguity(), ambiguous_from) {
+        (None, _) => split(file, &name)?,
+        (Some(_), Some(meaning)) => split(file, &name)?.with_meaning(meaning, &survey),
         (Some(ambiguity), None) => {
             let remedy = "nothing was imported from this file: use --ambiguous-from separator \
                 or --ambiguous-from text";
             return Err(Problem::at(path, format!("{ambiguity}; {remedy}")));
         }
     };
-    file.rewind().map_err(failed)?;
-    let mut reader = read_messages(split(file, &name)?.with_overrides(overrides), &name);
+    let mut reader = read_messages(splitter, &name);
     reader.folder = match reader.folder.uid_validity {
         Some(_) => Folder {
             acl: listed.acl.clone(),

@@ -8,7 +8,7 @@ use std::{fmt, io, io::Read};
 
 use super::{
     EXPORT_FIELD,
-    ambiguity::{Overrides, Survey},
+    ambiguity::{AmbiguousFrom, Overrides, Survey},
     boundary::{self, Boundary, LOOKAHEAD_BYTES, Position, Style, is_empty_line},
     separator::{self, Origin, starts_with_field},
 };
@@ -119,7 +119,10 @@ impl<R: Read> Splitter<R> {
         self.survey
     }
 
-    pub(super) fn with_overrides(self, overrides: Overrides) -> Splitter<R> {
+    /// Gives a meaning to the ambiguous lines that a survey of the same stream has found.
+    #[must_use]
+    pub fn with_meaning(self, meaning: AmbiguousFrom, survey: &Survey) -> Splitter<R> {
+        let overrides = survey.overrides(meaning);
         Splitter { overrides, ..self }
     }
 
@@ -300,6 +303,7 @@ impl<R: Read> Iterator for Splitter<R> {
         if self.line(0).is_empty()
             && let Some(error) = self.error.take()
         {
+            self.survey.has_read_error = true;
             return Some(Err(SplitError::Read(offset, error)));
         }
         if separator.is_empty() {

@@ -241,9 +241,10 @@ fn mail_in_unusual_places_is_found_or_named() {
         ("saved/b.eml", MAIL),
         ("cur/.c", MAIL),
         ("tmp/d", MAIL),
+        (".vacation.msg", MAIL),
         ("tmp/A/cur/e", MAIL),
     ]);
     let source = Source::open(Format::Maildir, root.path()).unwrap();
     assert_eq!(folder_names(&source), ["", "tmp|A"]);
-    assert_eq!((source.problems.len(), source.skipped.len()), (3, 2));
+    assert_eq!((source.problems.len(), source.skipped.len()), (3, 3));
 }
