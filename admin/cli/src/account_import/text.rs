@@ -81,8 +81,28 @@ pub(crate) fn decode_as(bytes: &[u8], stated: Option<&'static Encoding>) -> Resu
 }
 
 fn is_likely_western(bytes: &[u8]) -> bool {
+    // The detector takes French names such as Hélène and Loïc for Czech or Baltic ones.
+    let is_common = |byte: &u8| byte.is_ascii() || "àâäçèéëîïôöüßÄÉÖÜ".contains(char::from(*byte));
+    if bytes.iter().all(is_common) {
+        return true;
+    }
     let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
     detector.feed(bytes, true);
     let likely = detector.guess(None, Utf8Detection::Deny);
     likely.decode_without_bom_handling(bytes).0 == WINDOWS_1252.decode_without_bom_handling(bytes).0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn french_names_need_no_stated_encoding_but_czech_ones_do() {
+        let is_read = |name: &[u8]| {
+            let text = decode(&[&b"ann@example.org;"[..], name, b";secret\n"].concat()).unwrap();
+            text.check_encoding("", &text.content).is_ok()
+        };
+        assert!(is_read(b"H\xe9l\xe8ne") && is_read(b"Lo\xefc"));
+        assert!(!is_read(b"Dvo\xf8\xe1k"));
+    }
 }
