@@ -17,6 +17,7 @@ mod moves;
 mod outgoing;
 mod overload;
 mod reachable;
+mod readers;
 mod relaying;
 mod runner;
 mod sieve;
