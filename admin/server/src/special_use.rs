@@ -1,5 +1,6 @@
 //! Request that changes the special use of a mailbox (RFC 6154).
 
+use mailrook_bayes::SpecialUseChange;
 use mailrook_store_api::{
     MailstoreCalls,
     shard::{CommandRefusal, MailboxRef, account_operation},
@@ -28,6 +29,13 @@ impl RequestHandler {
         let account = self.known_account(address).await?.id;
         let status = self.mailstore.status(account, MailboxRef::Name(name));
         let id = status.await?.ok_or_else(no_mailbox)?.id;
+        let change = SpecialUseChange {
+            account,
+            mailbox: id,
+        };
+        change
+            .mark(&*self.mailstore, &*self.tables, special_use)
+            .await?;
         let operation = account_operation::set_special_use(id, special_use);
         let mut sequence = self.mailstore.open_operation_sequence().await?;
         let outcome = self

@@ -109,6 +109,14 @@ impl SieveStore {
         Ok(warnings)
     }
 
+    /// Lists the mailbox names in the scripts of `owner`, as they are written.
+    pub async fn written_names(
+        &self,
+        owner: &PolicySubject,
+    ) -> Result<BTreeSet<String>, SieveError> {
+        Ok(names_in(self.texts_of(owner).await?).await?)
+    }
+
     /// Looks up the accounts whose addresses are part of the names in the scripts of `owner`.
     async fn present_owners(
         &self,

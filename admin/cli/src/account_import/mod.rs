@@ -131,8 +131,7 @@ pub fn run(arguments: &ImportArguments, context: &Context) -> Result<(), CliErro
     let bytes = read(&arguments.file).map_err(|error| refused(error.to_string()))?;
     let text = text::decode_as(&bytes, arguments.defaults.format.encoding).map_err(refused)?;
     if text.is_guessed {
-        let warning = "the file is not UTF-8, and is read as Windows-1252; check names and plaintext \
-                       passwords that are not ASCII";
+        let warning = "the file is not UTF-8, and is read as Windows-1252; check the names";
         context.output.warn(warning);
     }
     let mut file = parse(&text, &arguments.defaults).map_err(refused)?;
@@ -248,7 +247,7 @@ fn check_encoding(entry: &Entry, text: &Text) -> Result<(), String> {
     match entry {
         Entry::Account(account) => {
             if let Some(ImportedSecret::Plaintext(password)) = &account.password {
-                text.check_encoding("", password.reveal())?;
+                text.check_encoding(password.reveal(), "")?;
             }
             text.check_encoding(account.backend_login.as_deref().unwrap_or_default(), "")?;
             text.check_encoding(&name, account.name.as_deref().unwrap_or_default())

@@ -13,16 +13,16 @@ pub(crate) struct Text {
 }
 
 impl Text {
-    /// Fails if one of the addresses depends on a guessed encoding, or one of the other values on a
-    /// doubtful guess.
-    pub(crate) fn check_encoding(&self, addresses: &str, values: &str) -> Result<(), String> {
+    /// Fails if the `keys` (addresses, logins and passwords) depend on a guessed encoding, or the other
+    /// values on a doubtful guess.
+    pub(crate) fn check_encoding(&self, keys: &str, values: &str) -> Result<(), String> {
         // The detector knows neither DOS nor Mac code pages, whose letters become other signs.
         let is_western = |c: char| matches!(c, 'À'..='ÿ') || "€£§°’–œ\u{a0}".contains(c);
         let is_certain = |c: char| !self.is_doubtful && is_western(c);
         // Words in other alphabets become runs of accented letters.
         let mut runs = values.split(|c: char| c.is_ascii());
         let is_latin = |run: &str| run.chars().count() <= 3 && run.chars().all(is_certain);
-        if !self.is_guessed || (addresses.is_ascii() && runs.all(is_latin)) {
+        if !self.is_guessed || (keys.is_ascii() && runs.all(is_latin)) {
             return Ok(());
         }
         Err("the text is not UTF-8; specify --encoding, such as windows-1252".to_owned())

@@ -6,10 +6,12 @@ use mailrook_rules::{AliasSenders, MailboxPattern, Rule};
 use mailrook_sender::{RelayedSender, SenderRelay};
 use mailrook_store_api::{
     DirectoryCalls, StoreError,
+    guest_access::parse_shared_name,
     meta::{PolicySubject, meta_list},
+    namespaces::{NamespacePolicy, NamespaceView},
     policies,
 };
-use mailrook_types::Address;
+use mailrook_types::{Address, Domain};
 
 use super::{AddressHolds, address_in_all_domains, forwardings::Forwardings};
 use crate::NodeAddresses;
@@ -42,6 +44,8 @@ impl AddressHolds {
             names.find_map(|name| spellings.get(&name).cloned())
         };
         let mut references = self.in_settings().await?;
+        let names = Vec::from_iter(spellings.keys().cloned());
+        self.add_folder_owners(&names, &mut references).await?;
         let is_meant = |named: &Address| meant_by(named).is_some();
         self.add_dangling_targets(&meant_by, &mut references)
             .await?;
@@ -139,6 +143,69 @@ impl AddressHolds {
         Ok(())
     }
 
+    /// Adds the owners in names such as `Shared.bob.Sales` in the scripts of the site and its domains.
+    /// Their meaning depends on the recipient, so they cannot be bound to an account.
+    async fn add_folder_owners(
+        &self,
+        addresses: &[Address],
+        found: &mut References,
+    ) -> Result<(), StoreError> {
+        let (directory, mut layouts) = (&*self.directory, Vec::new());
+        for stored in policies::list::<NamespacePolicy>(directory, None).await? {
+            if let NamespacePolicy::Layout(layout) = stored.value
+                && !layouts.contains(&layout)
+            {
+                layouts.push(layout);
+            }
+        }
+        if layouts.is_empty() {
+            return Ok(());
+        }
+        for (domain, by) in self.shared_script_owners().await? {
+            let owner = domain
+                .clone()
+                .map_or(PolicySubject::Site, PolicySubject::Domain);
+            let names = self.sieve.written_names(&owner).await;
+            let names = names
+                .map_err(|error| StoreError::Internal(format!("cannot read {by}: {error}")))?;
+            for address in addresses {
+                // Any recipient other than the owner. Reuse never applies to this address.
+                let domain = domain.as_ref().unwrap_or(&address.domain);
+                let Ok(user) = Address::parse(&format!("abuse@{domain}")) else {
+                    continue;
+                };
+                for layout in &layouts {
+                    let view = NamespaceView {
+                        layout: layout.clone(),
+                        user: user.clone(),
+                        public_owner: None,
+                    };
+                    for name in names
+                        .iter()
+                        .filter_map(|name| view.script_to_internal(name))
+                    {
+                        found
+                            .extend(parse_shared_name(&name).map(|(named, _)| (named, by.clone())));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Lists the site and its primary domains, each with a description of its scripts.
+    async fn shared_script_owners(&self) -> Result<Vec<(Option<Domain>, String)>, StoreError> {
+        let directory = &*self.directory;
+        let mut all = vec![(None, "a Sieve script of the site".to_owned())];
+        for record in directory.list(meta_list::domains()).all().await? {
+            if record.alias_of.is_none() {
+                let by = format!("a Sieve script of {}", record.domain);
+                all.push((Some(record.domain), by));
+            }
+        }
+        Ok(all)
+    }
+
     /// Adds the redirects of scripts, and the forwarding targets that are not bound to an account.
     /// Returns the description of a failure to read one.
     async fn add_redirects(
@@ -157,14 +224,7 @@ impl AddressHolds {
                 found.push((target, format!("the forwarding of {user}")));
             }
         }
-        let mut owners = vec![(None, "the site".to_owned())];
-        for record in directory.list(meta_list::domains()).all().await? {
-            if record.alias_of.is_none() {
-                owners.push((Some(record.domain.clone()), record.domain.to_string()));
-            }
-        }
-        for (domain, owner) in owners {
-            let by = format!("a Sieve script of {owner}");
+        for (domain, by) in self.shared_script_owners().await? {
             match self.sieve.shared_redirects(domain.as_ref()).await {
                 Ok(targets) => found.extend(targets.into_iter().map(|to| (to, by.clone()))),
                 Err(error) => return Ok(Some(format!("cannot read {by}: {error}"))),

@@ -144,14 +144,13 @@ impl RequestHandler {
         clock: &ExpiryClock,
         now: Timestamp,
     ) -> Result<(), AdminError> {
-        let Some(list) = self.mailstore.mailboxes(record.id).await? else {
-            return Ok(());
-        };
-        // Also for an exempt account, whose exemption may end.
-        let starts = ExpiryStarts::observe(&*self.tables, record.id, &list.mailboxes, now).await?;
         if ages.is_empty() {
             return Ok(());
         }
+        let Some(list) = self.mailstore.mailboxes(record.id).await? else {
+            return Ok(());
+        };
+        let starts = ExpiryStarts::observe(&*self.tables, record.id, &list.mailboxes, now).await?;
         // A rename moves a domain's settings before its accounts, which would get the site's ages.
         let domain = self.directory.domain_record(&record.address.domain).await?;
         if domain.is_none_or(|domain| domain.alias_of.is_some()) {

@@ -1,13 +1,13 @@
 //! Time since which a mailbox has been an account's Trash or Junk.
 //!
-//! Shards do not store it, so the sweep records when it first sees another mailbox in the role.
-//! That is never earlier than the change, whichever protocol or version made it.
+//! Shards do not store it, so the sweep records when it first sees a [`SpecialUseChange`], or another
+//! mailbox in the role. That is never earlier than the change.
 
 use std::time::Duration;
 
+use mailrook_bayes::SpecialUseChange;
 use mailrook_store_api::{
     SharedTables,
-    meta::AccountRecord,
     shard::MailboxInfo,
     shared_state::{Codec, Table},
     table_ids::EXPIRY_STARTS,
@@ -15,13 +15,10 @@ use mailrook_store_api::{
 use mailrook_types::{AccountId, MailboxId, SpecialUse, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::usage::{ShardTask, run_on_shards};
-use crate::request_handler::{AdminError, RequestHandler};
+use crate::request_handler::AdminError;
 
 const STARTS: Table<ExpiryStarts> = Table::new(EXPIRY_STARTS, Codec::JSON);
 
-/// Lifetime of a record, so that the records of removed accounts expire.
-const RECORD_LIFETIME: Duration = Duration::from_secs(180 * 86_400);
 /// Age at which a record is written again.
 const RECORD_RENEWAL: Duration = Duration::from_secs(30 * 86_400);
 
@@ -53,39 +50,6 @@ struct Holder {
     since: Timestamp,
 }
 
-impl RequestHandler {
-    /// Keeps the records current while no mail expires, since a mailbox may lose its special use and
-    /// regain it before expiry is enabled. Other checks report a shard that does not answer.
-    pub(super) async fn observe_special_uses(
-        &self,
-        records: &[AccountRecord],
-        now: Timestamp,
-        timeout: Duration,
-    ) {
-        let mut tasks: Vec<ShardTask<'_, ()>> = Vec::new();
-        for record in records {
-            if record.home.is_here() {
-                tasks.push((
-                    record.shard,
-                    Box::pin(self.observe_trash_and_junk(record.id, now)),
-                ));
-            }
-        }
-        run_on_shards(tasks, timeout).await;
-    }
-
-    async fn observe_trash_and_junk(
-        &self,
-        account: AccountId,
-        now: Timestamp,
-    ) -> Result<(), AdminError> {
-        if let Some(list) = self.mailstore.mailboxes(account).await? {
-            ExpiryStarts::observe(&*self.tables, account, &list.mailboxes, now).await?;
-        }
-        Ok(())
-    }
-}
-
 impl ExpiryStarts {
     /// Reads the account's record, and brings it up to date with its mailboxes.
     pub(super) async fn observe(
@@ -103,19 +67,30 @@ impl ExpiryStarts {
             written: now,
             ..before
         };
+        let mut marked = Vec::new();
         for holder in &mut starts.holders {
             let current = mailboxes
                 .iter()
                 .find(|of| of.special_use == Some(holder.special_use));
             let current = current.map(|mailbox| mailbox.status.id);
+            if let Some(mailbox) = current {
+                let change = SpecialUseChange { account, mailbox };
+                if change.is_marked(tables).await? {
+                    holder.since = now;
+                    marked.push(change);
+                }
+            }
             // A time in the future was recorded by a wrong clock.
             if holder.mailbox != current || holder.since > now {
                 (holder.mailbox, holder.since) = (current, now);
             }
         }
         if starts.holders != before.holders || now.distance(before.written) > RECORD_RENEWAL {
-            let expires = Some(now.saturating_add(RECORD_LIFETIME));
+            let expires = Some(now.saturating_add(SpecialUseChange::LIFETIME));
             STARTS.put(&key, &starts, expires).apply(tables).await?;
+        }
+        for change in marked {
+            change.unmark(tables).await?;
         }
         Ok(starts)
     }

@@ -225,11 +225,6 @@ impl QuotaSweeper {
                 (pass.first_failure).get_or_insert_with(|| format!("{}: {error}", record.address));
             }
         }
-        if clock.is_none() && pass.expires_mail {
-            admin
-                .observe_special_uses(&page.records, now, VISIT_TIMEOUT)
-                .await;
-        }
         pass.after = page.next;
         Ok(())
     }

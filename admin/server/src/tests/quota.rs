@@ -313,21 +313,30 @@ async fn age_counts_from_a_change_of_special_use_but_not_of_name() {
 }
 
 #[tokio::test]
-async fn special_use_that_was_regained_before_any_rule_restarts_the_age() {
-    let mut site = Site::new().await;
-    site.append(ANN, "Trash", 1).await;
-    for (name, hours) in [("Archive", 30), ("Trash", 1)] {
-        let change = AccountOperation::SetSpecialUse {
-            mailbox: site.status(ANN, name).await.id,
-            special_use: Some(mailrook_types::SpecialUse::Trash),
-        };
-        site.change(ANN, change).await;
-        site.run_hours(hours).await;
-    }
-    site.set("autoexpunge-set", json!({"trash_days": 1})).await;
-    for (hours, count) in [(22, 1), (5, 0)] {
-        site.run_hours(hours).await;
-        assert_eq!(site.count(ANN, "Trash").await, count);
+async fn regained_special_use_restarts_the_age_but_a_repeated_one_does_not() {
+    let ann = Address::parse(ANN).unwrap();
+    for has_rule in [false, true] {
+        let mut site = Site::new().await;
+        site.append(ANN, "Trash", 1).await;
+        if has_rule {
+            site.set("autoexpunge-set", json!({"trash_days": 9})).await;
+        }
+        site.run_hours(30).await;
+        for name in ["Archive", "Trash"] {
+            site.admin
+                .set_special_use(&ann, name, Some("\\Trash"))
+                .await
+                .unwrap();
+        }
+        site.set("autoexpunge-set", json!({"trash_days": 1})).await;
+        for (hours, count) in [(22, 1), (5, 0)] {
+            site.run_hours(hours).await;
+            assert_eq!(site.count(ANN, "Trash").await, count);
+            site.admin
+                .set_special_use(&ann, "Trash", Some("\\Trash"))
+                .await
+                .unwrap();
+        }
     }
 }
 

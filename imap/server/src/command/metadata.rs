@@ -79,7 +79,8 @@ pub(crate) async fn set(session: &mut ImapSession, set: SetMetadataCommand) -> C
         if entry == special_use::ENTRY {
             // The special-use attribute is stored in the mailbox record. Remove any annotation
             // value stored by an older version.
-            let change = special_use::operation(session, of.mailbox, &of.name, value.take());
+            let change =
+                special_use::operation(session, of.owner, of.mailbox, &of.name, value.take());
             use_change = Some(change.await?);
         }
         annotations.push(AnnotationUpdate { entry, value });

@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
+use mailrook_bayes::SpecialUseChange;
 use mailrook_imap_proto::response::ImapResponseCode;
 use mailrook_store_api::shard::{AccountOperation, Annotation, MailboxInfo, SERVER_MAILBOX_ID};
-use mailrook_types::{Feature, MailboxId, MailboxName, ModSeq, SpecialUse};
+use mailrook_types::{AccountId, Feature, MailboxId, MailboxName, ModSeq, SpecialUse};
 
 use crate::{
     command_result::{CommandError, TaggedResponse},
@@ -29,6 +30,7 @@ pub(super) fn set_annotation(annotations: &mut Vec<Annotation>, mailbox: &Mailbo
 /// changes no other annotation either.
 pub(super) async fn operation(
     session: &mut ImapSession,
+    account: AccountId,
     mailbox: MailboxId,
     name: &str,
     value: Option<Vec<u8>>,
@@ -51,6 +53,10 @@ pub(super) async fn operation(
     if let Err(disabled) = store.require(Feature::SpecialUse).await? {
         let response = TaggedResponse::no(disabled.to_string());
         return Err(response.with_code(ImapResponseCode::UseAttr).into());
+    }
+    if let Some(tables) = session.context.shared_tables() {
+        let change = SpecialUseChange { account, mailbox };
+        change.mark(&*store, tables, special_use).await?;
     }
     Ok(AccountOperation::SetSpecialUse {
         mailbox,

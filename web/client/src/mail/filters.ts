@@ -19,6 +19,7 @@ import type {
 } from "../jmap/types.ts";
 import { forwardTargets, rulesOverRedirectLimit } from "./rule-checks.ts";
 import {
+  disableDisplaced,
   folderActions,
   folderPaths,
   fromStoredRule,
@@ -277,7 +278,7 @@ export class Filters {
     this.changing.value = this.changing.peek() + 1;
     return this.changeScript(({ own, foreign, include, rules }) => {
       const relink = (rule: Rule) => relinkFolders(rule, this.paths.peek());
-      const edited = edit(rules.map(relink)).map(relink);
+      const edited = disableDisplaced(edit(rules.map(relink)).map(relink), this.paths.peek());
       return own || edited.length > 0 ? { include, rules: edited, activate: !own && !foreign } : null;
     }).finally(() => (this.changing.value -= 1));
   }

@@ -25,20 +25,39 @@ export function folderActions(rule: Rule): FolderAction[] {
   return rule.actions.filter((action) => "path" in action);
 }
 
-/** Paths that the rule files into, but that do not name its folders. */
-export function missingFolders(rule: Rule, paths: FolderPaths): string[] {
-  const existing = [...paths.values()];
-  const isCurrent = ({ isBound, mailboxId, path }: FolderAction) =>
-    isBound ? paths.get(mailboxId) === path : existing.includes(path);
-  return folderActions(rule).flatMap((action) => (isCurrent(action) ? [] : action.path));
+function isCurrent({ mailboxId, path }: FolderAction, paths: FolderPaths): boolean {
+  return mailboxId ? paths.get(mailboxId) === path : [...paths.values()].includes(path);
 }
 
-/** Points the rule at its folders' current paths. An existing path wins only over an unbound id, as at delivery. */
+/** Paths that the rule files into, but that do not name its folders. */
+export function missingFolders(rule: Rule, paths: FolderPaths): string[] {
+  return folderActions(rule).flatMap((action) => (isCurrent(action, paths) ? [] : action.path));
+}
+
+/**
+ * Points the rule at its folders' current paths. If another folder has the path of an unbound id, the user must choose:
+ * that folder may be the restored one, or a successor that others can read.
+ */
 export function relinkFolders(rule: Rule, paths: FolderPaths): Rule {
   return mapFolders(rule, (action) => {
-    const [mailboxId] = [...paths].find(([, path]) => !action.isBound && path === action.path) ?? [];
-    return mailboxId ? { ...action, mailboxId } : { ...action, path: paths.get(action.mailboxId) ?? action.path };
+    const [atPath] = [...paths].find(([, path]) => !action.isBound && path === action.path) ?? [];
+    if (atPath) return { ...action, mailboxId: action.mailboxId || atPath };
+    return { ...action, path: paths.get(action.mailboxId) ?? action.path };
   });
+}
+
+/** The rule for the editor, in which a missing folder is not chosen yet. */
+export function toEditedRule(rule: Rule, paths: FolderPaths): Rule {
+  return mapFolders(relinkFolders(rule, paths), (action) =>
+    isCurrent(action, paths) ? action : { ...action, mailboxId: "" },
+  );
+}
+
+/** Turns off the rules whose missing folder's path another rule uses. At delivery, a path means only one folder. */
+export function disableDisplaced(rules: Rule[], paths: FolderPaths): Rule[] {
+  const actions = rules.filter((rule) => rule.isEnabled).flatMap(folderActions);
+  const isTaken = (path: string) => actions.some((action) => action.path === path && isCurrent(action, paths));
+  return rules.map((rule) => (missingFolders(rule, paths).some(isTaken) ? { ...rule, isEnabled: false } : rule));
 }
 
 /** The rule as it is stored. Its ids name the account, because a restored or copied script meets other ids. */

@@ -3,6 +3,7 @@ import { useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import { reasonText } from "../failure-reason.ts";
 import type { ApplyProgress } from "../mail/filters.ts";
+import { missingFolders, relinkFolders } from "../mail/rule-folders.ts";
 import type { Rule } from "../mail/rule-script.ts";
 import { formatCount, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
@@ -41,6 +42,14 @@ export function ApplyDialog({ rules }: { rules: Rule[] }) {
   const isFinished = !running.value && !failure.value && counts?.remaining === 0;
 
   async function run() {
+    // The server files by path here, so a missing folder's successor would get the mail.
+    const paths = app.filters.paths.peek();
+    const missing = rules.flatMap((rule) => missingFolders(relinkFolders(rule, paths), paths));
+    const path = [...paths.values()].find((existing) => missing.includes(existing));
+    if (path) {
+      failure.value = t("ruleFolderMissing", { path });
+      return;
+    }
     const stop = new AbortController();
     running.value = stop;
     progress.value = null;

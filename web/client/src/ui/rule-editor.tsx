@@ -8,7 +8,7 @@ import type { EmailSummary, GetResponse } from "../jmap/types.ts";
 import { isAddress } from "../mail/addresses.ts";
 import { EditConflict } from "../mail/filters.ts";
 import { forwardTargets, matchesNoAddress, normalizeRule } from "../mail/rule-checks.ts";
-import { relinkFolders } from "../mail/rule-folders.ts";
+import { toEditedRule } from "../mail/rule-folders.ts";
 import {
   ACTION_TYPES,
   type Action,
@@ -222,7 +222,7 @@ function completed(input: Rule, base: Rule | null, max: number): Rule {
 export function RuleEditor({ rule: initial, isNew }: { rule: Rule; isNew: boolean }) {
   const app = useApp();
   const { filters } = app;
-  const draft = useSignal<Rule>({ neverJunk: false, ...relinkFolders(initial, filters.paths.peek()) });
+  const draft = useSignal<Rule>({ neverJunk: false, ...toEditedRule(initial, filters.paths.peek()) });
   const base = useRef(isNew ? null : initial);
   const failure = useSignal("");
   const rule = draft.value;

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { readAccounts } from "../../src/console/pages/accounts/import-file.ts";
+import { checkGuessed, readAccounts } from "../../src/console/pages/accounts/import-file.ts";
 import { csvFile } from "../../src/csv.ts";
 
 const firstAccount = (text: string) => readAccounts(text, "plaintext").rows[0]?.account;
@@ -75,4 +75,10 @@ test("a row that begins with # and has an address is imported or reported", () =
     "a@x.org",
     "the row begins with #, and may be commented out; correct it, or use the command line",
   ]);
+});
+
+test("a guessed encoding may affect only names", () => {
+  const check = (row: string) => checkGuessed(`email,password,name\n${row}\n`);
+  assert.equal(check("a@a.test,secret,Hélène"), "");
+  for (const row of ["a@a.test,koèka,A", "è@a.test,secret,A", "a@è.test,secret,A"]) assert.match(check(row), /^Row 2/);
 });

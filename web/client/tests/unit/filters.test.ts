@@ -312,3 +312,19 @@ test("a rule stays with its renamed folder when another takes the name, unless i
     assert.match(server.text(), expected);
   }
 });
+
+test("an earlier rule does not pass to the folder that has taken its path", async () => {
+  const server = new Server();
+  await server.tab().saveRule(rule("a"), null);
+  server.put("webmail", server.text().replace("M1@A", "M1"), true);
+  server.mailboxes = server.mailboxes.map((mailbox) => ({ ...mailbox, id: "M2" }));
+  const tab = server.tab();
+  await tab.changeRules((rules) => rules);
+  assert.match(server.text(), /"mailboxId":"M1"/);
+  assert.ok(tab.needsAttention.value);
+  await tab.saveRule({ ...rule("b"), actions: [{ type: "move", mailboxId: "M2", path: "Bills" }] }, null);
+  assert.deepEqual(
+    tab.enabledRules.value.map(({ name }) => name),
+    ["b"],
+  );
+});

@@ -305,10 +305,7 @@ test("a rule follows its folder's new path, unless the old path still exists", (
   const renamed = [inbox, folder("H", "House", "I"), folder("B", "Bills", "H")];
   assert.deepEqual(missingFolders(before, folderPaths(renamed)), ["Home/Bills"]);
   assert.deepEqual(relinkFolders(before, folderPaths(renamed)), filing("B", "INBOX/House/Bills"));
-  assert.deepEqual(
-    relinkFolders(before, folderPaths([...renamed, folder("N", "Home/Bills")])),
-    filing("N", "Home/Bills"),
-  );
+  assert.deepEqual(relinkFolders(before, folderPaths([...renamed, folder("N", "Home/Bills")])), before);
   assert.deepEqual(relinkFolders(before, folderPaths([inbox])), before);
 });
 

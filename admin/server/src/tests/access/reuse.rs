@@ -286,3 +286,20 @@ async fn master_listed_before_its_account_stays_with_the_first_owner() {
     site.handler.publish_site_addresses().await.unwrap();
     assert_eq!(master(&site, BOB).await, None);
 }
+
+#[tokio::test]
+async fn folder_owner_in_a_shared_script_is_held() {
+    for owner in ["a.test", "site"] {
+        let site = site_with(&[ANN, BOB, ROB]).await;
+        let layout = json!({"scope": "site", "separator": ".", "other_users": "Shared.%n."});
+        site.run("namespace/set", layout).await;
+        let script = STANDARD.encode(r#"require "fileinto"; fileinto "Shared.bob.Sales";"#);
+        let put = json!({"owner": owner, "name": "before", "script": script});
+        site.run("sieve-put", put).await;
+        for address in [BOB, ROB] {
+            let account = json!({"address": address});
+            site.run("account-remove", account.clone()).await;
+            assert_eq!(is_held(&site, "account-add", account).await, address == BOB);
+        }
+    }
+}

@@ -18,6 +18,8 @@ export interface Field {
   placeholder?: string;
   /** Choices of a select, or suggestions for a text field. */
   options?: readonly (string | readonly [value: string, label: string])[];
+  /** Returns the reason, if any, to refuse a file whose encoding was guessed. */
+  checkGuessed?: (text: string) => string;
   /** Hides the field, and empties its value, while this returns false. */
   when?: (form: Form) => boolean;
 }
@@ -89,7 +91,7 @@ interface FieldProps {
 }
 
 /** Returns the text of the chosen file. The browser's form validation reports a file that has none. */
-async function readChosenFile(input: HTMLInputElement): Promise<string> {
+async function readChosenFile(input: HTMLInputElement, { checkGuessed }: Field): Promise<string> {
   const file = input.files?.[0];
   const bytes = file && file.size <= FILE_BYTES_MAX ? await file.arrayBuffer().catch(() => undefined) : undefined;
   const content = withoutUtf16(new Uint8Array(bytes ?? new ArrayBuffer(0)));
@@ -97,6 +99,7 @@ async function readChosenFile(input: HTMLInputElement): Promise<string> {
   input.setCustomValidity(file && !text ? "The file is empty, unreadable, or larger than 10 MB." : "");
   const line = isUtf8(content) ? 0 : text.split("\n").findIndex(looksMisdecoded) + 1;
   if (line) input.setCustomValidity(`Line ${line} has an unknown encoding. Save the file as UTF-8.`);
+  else if (checkGuessed && !isUtf8(content)) input.setCustomValidity(checkGuessed(text));
   if (file) input.reportValidity();
   return text;
 }
@@ -112,7 +115,7 @@ function Control({ id, field, value, onChange }: FieldProps & { id: string }) {
   if (type === "file") {
     const read = (input: HTMLInputElement) => {
       onChange("");
-      void readChosenFile(input).then(onChange);
+      void readChosenFile(input, field).then(onChange);
     };
     return (
       <input {...identity} type="file" required={isRequired(field)} onChange={(event) => read(event.currentTarget)} />

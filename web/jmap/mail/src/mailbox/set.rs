@@ -8,6 +8,7 @@ mod sharing;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use mailrook_bayes::SpecialUseChange;
 use mailrook_jmap::{
     Arguments, CallContext, Id, IdReference, Invocation, MethodError, SetArguments, SetError,
     SetErrorType, SetResponse, sort_creations,
@@ -383,6 +384,16 @@ impl MailboxSetter<'_> {
         mailbox: MailboxId,
         special_use: Option<SpecialUse>,
     ) -> Outcome<()> {
+        if let Some(sharing) = &self.methods.sharing {
+            let change = SpecialUseChange {
+                account: self.account.id,
+                mailbox,
+            };
+            let marked = change.mark(&*self.methods.store, &*sharing.tables, special_use);
+            if let Err(error) = marked.await {
+                return Ok(Err(store_set_error(error)));
+            }
+        }
         let operation = account_operation::set_special_use(mailbox, special_use);
         if let Err(error) = self.execute(operation).await? {
             return Ok(Err(error));

@@ -112,6 +112,18 @@ export function readAccounts(content: string, passwords: "plaintext" | "hash"): 
   return { rows, ignored: ignored.map((title) => title.trim()) };
 }
 
+/** Names the first row whose address or password depends on a guessed encoding. */
+export function checkGuessed(content: string): string {
+  try {
+    const dependsOnGuess = ({ address, account }: ImportRow) =>
+      /\P{ASCII}/u.test(JSON.stringify([address, account?.password]));
+    const found = readAccounts(content, "plaintext").rows.find(dependsOnGuess);
+    return found ? `Row ${found.row} has an unknown encoding. Save the file as UTF-8.` : "";
+  } catch (error) {
+    return (error as Error).message;
+  }
+}
+
 function isComment([first = ""]: string[]): boolean {
   return first.trim().startsWith("#") && !FORMULA_ERROR.test(first.trim());
 }

@@ -14,7 +14,7 @@ import {
 } from "../../kit/index.ts";
 import { badgeColumn } from "../parts/columns.tsx";
 import { Warnings } from "../parts/notices.tsx";
-import { type ImportFile, type ImportRow, readAccounts } from "./import-file.ts";
+import { checkGuessed, type ImportFile, type ImportRow, readAccounts } from "./import-file.ts";
 
 /** The most that `account-import` takes. */
 const BATCH_ROWS = 50;
@@ -40,6 +40,7 @@ export function importAccounts(): Action {
         name: "file",
         label: "CSV file",
         type: "file",
+        checkGuessed,
         hint: "A header row names the columns: address, and optionally name, password, quota and active.",
       },
       {
