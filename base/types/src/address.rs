@@ -229,10 +229,15 @@ fn unquote(rest: &str) -> Option<String> {
 
 /// True for a `Dot-string` (RFC 5321 §4.1.2), allowing UTF-8 (RFC 6531 §3.3).
 fn is_dot_string(text: &str) -> bool {
-    !text.is_empty()
-        && text
-            .split('.')
-            .all(|atom| !atom.is_empty() && atom.chars().all(is_atext))
+    let mut in_atom = false;
+    for c in text.chars() {
+        in_atom = match c {
+            '.' if in_atom => false,
+            c if is_atext(c) => true,
+            _ => return false,
+        };
+    }
+    in_atom
 }
 
 fn is_atext(c: char) -> bool {

@@ -27,14 +27,16 @@ pub(crate) fn admit_claimed(
         }
         return;
     };
-    tokio::spawn(catch_panic(JOB_NAME, async move {
+    // The future is large, and spawning would copy it several times.
+    let task = Box::pin(async move {
         let claimed: Vec<_> = jobs.iter().map(|job| &job.attempt.job).collect();
         let counted = admission.policies.count_new_jobs(&claimed).await;
         match counted {
             Ok(()) => admission.admit(jobs).await,
             Err(error) => admission.defer(jobs, &error).await,
         }
-    }));
+    });
+    tokio::spawn(catch_panic(JOB_NAME, task));
 }
 
 /// Reapplies the sender policies to a job if they changed while it waited for a connection.

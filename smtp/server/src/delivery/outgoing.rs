@@ -18,7 +18,7 @@ use crate::{
     metrics::count,
     outgoing::{
         DeferredCopy, Enqueued, ForwardReversePaths, MessageEnqueuer, MessageSigners,
-        OutgoingMessageBuilder, OutgoingRecipient, ReversePathSelector,
+        OutgoingMessageBuilder, OutgoingRecipient, ReversePathSelector, SigningBasis,
     },
     policy::{self, recipient::RemoteDelivery},
     transaction::AcceptedRecipient,
@@ -66,6 +66,7 @@ pub(crate) async fn prepare_outgoing(
     context: &DeliveryContext<'_>,
     mail: &MailCommand,
     octets: &[u8],
+    basis: SigningBasis,
     authentication: &SenderAuthentication,
     rcpts: &[AcceptedRecipient],
 ) -> Result<(ForwardReversePaths, MessageSigners), SmtpReply> {
@@ -75,7 +76,8 @@ pub(crate) async fn prepare_outgoing(
             count(&context.shared.metrics.spoofed_rejected);
         }
     })?;
-    let signers = MessageSigners::find_signers(context, mail, octets, authentication, rcpts).await;
+    let signers =
+        MessageSigners::find_signers(context, mail, octets, basis, authentication, rcpts).await;
     Ok((
         reverse_paths,
         signers.map_err(|error| reply_to_error(&error))?,

@@ -265,8 +265,8 @@ pub(super) async fn prepare(
     let basis = SigningBasis::of(context, &mail.reverse_path, current);
     let (reverse_paths, signers) = match is_outgoing {
         true => {
-            let authentication = &instructions.authentication;
-            outgoing::prepare_outgoing(context, &mail, current, authentication, &rcpts).await?
+            let checked = &instructions.authentication;
+            outgoing::prepare_outgoing(context, &mail, current, basis, checked, &rcpts).await?
         }
         false => (ForwardReversePaths::default(), MessageSigners::default()),
     };

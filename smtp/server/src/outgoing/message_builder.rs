@@ -54,6 +54,9 @@ impl OutgoingMessageBuilder<'_> {
             received_for,
             recipients,
         } = group;
+        if recipients.is_empty() {
+            return Vec::new();
+        }
         let (mail, trace) = (self.mail, self.trace);
         let first_attempt = self.release_at.unwrap_or(trace.at);
         let envelope = QueuedEnvelope {

@@ -60,6 +60,7 @@ impl MessageSigners {
         context: &DeliveryContext<'_>,
         mail: &MailCommand,
         octets: &[u8],
+        basis: SigningBasis,
         authentication: &SenderAuthentication,
         rcpts: &[AcceptedRecipient],
     ) -> Result<MessageSigners, StoreError> {
@@ -68,7 +69,6 @@ impl MessageSigners {
         };
         // Do not DKIM-sign forwarded mail from third-party authors.
         if context.user.is_some() {
-            let basis = SigningBasis::of(context, &mail.reverse_path, octets);
             if basis != SigningBasis::Author {
                 // The record is only advice, so its failure does not defer the message.
                 let _ = timeout(POLICY_TIMEOUT, Box::pin(record(context, outgoing, octets))).await;

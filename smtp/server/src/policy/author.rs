@@ -189,7 +189,7 @@ pub(crate) fn claimed_addresses(header: &[u8]) -> impl Iterator<Item = Address> 
 
 /// First author of a message. Its domain signs the message.
 pub(crate) fn first_author(header: &[u8]) -> Option<Address> {
-    let envelope = mailrook_mime::parse_message(header).envelope;
+    let envelope = mailrook_mime::parse_structure(header).0;
     envelope.from.iter().find_map(envelope_address)
 }
 
