@@ -520,21 +520,15 @@ fn for_each_ngram_pair(text: &[u8], mut last: u32, set: &mut impl FnMut(u16)) ->
 
 /// Number of bits that are set in either bitmap.
 fn count_ones_of_union(low: &[u8], high: &[u8]) -> usize {
-    // This many bytes can be summed without overflow, which lets the sum be vectorised.
-    const RUN: usize = 128;
+    // Eight marks are added at once. Within a run, no byte of the sum carries into the next.
+    const RUN: usize = 248 * 8;
     let run = |(low, high): (&[u8], &[u8])| -> usize {
-        let mut sums = [0_u8; 16];
-        for (low, high) in low.as_chunks::<16>().0.iter().zip(high.as_chunks::<16>().0) {
-            for ((sum, low), high) in sums.iter_mut().zip(low).zip(high) {
-                *sum = sum.wrapping_add(low | high);
-            }
-        }
-        sums.iter().map(|&sum| usize::from(sum)).sum()
+        let words = low.as_chunks().0.iter().zip(high.as_chunks().0);
+        let union = words.map(|(low, high)| u64::from_ne_bytes(*low) | u64::from_ne_bytes(*high));
+        let sums = union.fold(0, u64::wrapping_add).to_ne_bytes();
+        sums.into_iter().map(usize::from).sum()
     };
-    low.chunks(RUN * 16)
-        .zip(high.chunks(RUN * 16))
-        .map(run)
-        .sum()
+    low.chunks(RUN).zip(high.chunks(RUN)).map(run).sum()
 }
 
 #[cfg(test)]
