@@ -43,6 +43,9 @@ pub use token_hash::{BuildTokenHasher, TOKEN_SCHEME_VERSION, TokenHash, TokenHas
 /// Number of hexadecimal digits in a token's text form.
 const TOKEN_DIGITS: usize = 10;
 
+/// Number of tokens that few messages exceed. Growing their set would insert each again.
+const TOKENS_EXPECTED: usize = 400;
+
 /// Error for tokens from an incompatible version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("the tokens were produced by another version of Mailrook")]
@@ -157,6 +160,7 @@ struct TokenCollector {
 impl TokenCollector {
     fn read(&mut self, message: &[u8]) -> MessageContent {
         let message = &message[..message.len().min(limits::MESSAGE_BYTES_MAX)];
+        self.found.reserve(TOKENS_EXPECTED);
         let (envelope, root) = parse_structure(message);
         header::read_header(self, message, &envelope, &root);
         self.add_part(message, &root);

@@ -25,10 +25,14 @@ pub struct TextSketch([[u8; BINS / 2]; 2]);
 impl TextSketch {
     /// True if the texts are nearly the same.
     pub fn resembles(&self, other: &TextSketch) -> bool {
-        let (mut used, mut different) = (0_u8, 0_u8);
-        for (a, b) in self.0.as_flattened().iter().zip(other.0.as_flattened()) {
+        let (own, other) = (self.0.as_flattened(), other.0.as_flattened());
+        let (mut used, mut different, mut at) = (0_u8, 0_u8, 0);
+        // Runs hundreds of times per message. Unoptimised iterators would double its cost.
+        while at < BINS {
+            let (a, b) = (own[at], other[at]);
             used = used.wrapping_add(u8::from((a | b) != 0));
             different = different.wrapping_add(u8::from(a != b));
+            at += 1;
         }
         u32::from(used - different) * 100 >= u32::from(used) * AGREEMENT_PERCENT_MIN
     }
@@ -74,4 +78,26 @@ pub(crate) fn split_signature(text: &str) -> (&str, &str) {
     // `contains` is vectorised, unlike `find`.
     let start = text.contains(SEPARATOR).then(|| text.find(SEPARATOR));
     text.split_at(start.flatten().unwrap_or(text.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn agreement_counts_each_used_bin_once() {
+        let sketch = |bins: usize, value: u8| {
+            let mut sketch = TextSketch([[0; BINS / 2]; 2]);
+            sketch.0.as_flattened_mut()[..bins].fill(value);
+            sketch
+        };
+        for value in 1..=u8::MAX {
+            for (used, needed) in [(20, 11), (BINS, 36)] {
+                let known = sketch(used, value);
+                assert!(known.resembles(&sketch(needed, value)));
+                assert!(!known.resembles(&sketch(needed - 1, value)));
+                assert!(!known.resembles(&sketch(used, value ^ 0x80)));
+            }
+        }
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::{
     fmt,
-    hash::{BuildHasherDefault, Hasher},
+    hash::{BuildHasherDefault, Hash, Hasher},
 };
 
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,7 @@ pub const TOKEN_SCHEME_VERSION: u8 = 1;
 ///
 /// The hash is unkeyed, because colliding with a harmless word gains an attacker no more than using
 /// the word itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TokenHash(pub(crate) [u8; 5]);
 
 impl TokenHash {
@@ -32,6 +32,12 @@ impl TokenHash {
             return None;
         };
         Some(TokenHash(token))
+    }
+}
+
+impl Hash for TokenHash {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        state.write_u64(self.number());
     }
 }
 
@@ -80,8 +86,9 @@ impl Hasher for TokenHasher {
         }
     }
 
-    // Ignore the array's length prefix, which is constant.
-    fn write_usize(&mut self, _length: usize) {}
+    fn write_u64(&mut self, token: u64) {
+        self.0 = token;
+    }
 
     fn finish(&self) -> u64 {
         self.0.wrapping_mul(0x9e37_79b9_7f4a_7c15)
