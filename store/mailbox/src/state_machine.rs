@@ -28,6 +28,10 @@ impl StateMachine for ShardStateMachine {
     }
 
     fn estimate_work(&self, view: &dyn ReadView, command: &[u8]) -> WorkEstimate {
+        // Each relayed message takes several of these, and they need no estimate.
+        if ShardCommand::is_encoded_queue_command(command) {
+            return WorkEstimate::default();
+        }
         let estimate = |command| crate::work_estimate::estimate(view, &command);
         ShardCommand::decode(command)
             .map(estimate)

@@ -18,6 +18,14 @@ wire_format!(ShardAnswer, "answer");
 wire_format!(AccountSieve, "record of Sieve settings");
 wire_format!(CardId, "card ID");
 
+impl ShardCommand {
+    /// True for an encoded [`ShardCommand::Queue`]. Reads only the version and the variant.
+    pub fn is_encoded_queue_command(bytes: &[u8]) -> bool {
+        const QUEUE_VARIANT: u8 = 10;
+        matches!(bytes, [0, QUEUE_VARIANT, ..])
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -32,6 +40,14 @@ mod tests {
             ShardReply::decode(&ShardReply::Done.encode()),
             Ok(ShardReply::Done)
         );
+    }
+
+    #[test]
+    fn queue_command_is_recognised_without_decoding() {
+        let queue = ShardCommand::Queue(crate::QueueCommand::Release(Vec::new()));
+        assert!(ShardCommand::is_encoded_queue_command(&queue.encode()));
+        let tick = ShardCommand::Tick.encode();
+        assert!(!ShardCommand::is_encoded_queue_command(&tick));
     }
 
     #[test]
