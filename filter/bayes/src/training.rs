@@ -83,7 +83,8 @@ impl<'a> LabelChange<'a> {
 }
 
 impl ModelCopy {
-    /// Trains on messages. Returns the number of messages whose label changed.
+    /// Trains on messages. Returns the number of messages whose label changed, or that only an
+    /// older release had trained.
     pub(crate) async fn learn(
         self: &Arc<ModelCopy>,
         samples: &[TrainingSample],
@@ -152,10 +153,30 @@ impl ModelCopy {
             .map(|done| (&done.sample.tokens, done.previous_label, done.sample.label));
         let change = CountsDelta::from_label_changes(changes);
         let samples = self.sample_changes(contributor, samples, &relabelled);
+        let supplied = self.count_first_samples(&samples, &relabelled);
         if !change.is_empty() || !samples.is_empty() {
             self.append(change, samples).await?;
         }
-        Ok(relabelled.len())
+        Ok(relabelled.len() + supplied)
+    }
+
+    /// Counts the samples of messages that had only counts. In a full class, they cannot be told
+    /// from evicted ones.
+    fn count_first_samples(&self, samples: &[Sample], relabelled: &[LabelChange<'_>]) -> usize {
+        let set = self.samples.read();
+        let is_first = |sample: &&Sample| {
+            let class = match sample.label {
+                Some(TrainingLabel::Junk) => &set.spam,
+                Some(TrainingLabel::Good) => &set.ham,
+                None => return false,
+            };
+            class.evicted == 0
+                && relabelled
+                    .iter()
+                    .all(|done| sample_id(done.sample.message) != sample.id)
+                && set.iter().all(|held| held.id != sample.id)
+        };
+        samples.iter().filter(is_first).count()
     }
 
     /// Returns the changes to the stored samples. Repeating an explicit label supplies a missing

@@ -150,6 +150,7 @@ async fn counts_of_an_older_release_classify_until_they_are_retrained() {
     model.learn(None, &newer).await.unwrap();
     assert_eq!(classify(&model, PILLS).await.verdict(), JunkVerdict::Junk);
     assert_eq!(classify(&model, MEETING).await.verdict(), JunkVerdict::Good);
+    assert_eq!(copy.learn(&lessons(0..200)).await.unwrap(), 400);
     assert_eq!(copy.learn(&lessons(0..200)).await.unwrap(), 0);
     assert!(!copy.needs_counts());
 }
