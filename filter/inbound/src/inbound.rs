@@ -149,6 +149,8 @@ impl MessageEvidence {
             octets,
             results: &self.verdict,
             text: self.classification.text.as_ref(),
+            content: self.classification.content.as_deref(),
+            is_reputable: self.record.is_some_and(ReputationRecord::is_good),
             histories: &self.histories,
             suspecting: match is_suspicious {
                 true => assessment.accounts.clone(),

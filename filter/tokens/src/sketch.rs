@@ -17,12 +17,24 @@ const USED_BINS_MIN: usize = 10;
 /// Minimum agreement of near-duplicates. Changing every tenth word leaves about 67 %.
 const AGREEMENT_PERCENT_MIN: u32 = 55;
 
+/// Number of words in a text's opening.
+const OPENING_WORDS: usize = 8;
+
+/// Minimum number of shared words in similar openings. The rest may be a personal greeting.
+const OPENING_SHARED_MIN: usize = 5;
+
 /// Sketch of a message's visible text. An unused bin is zero. The bins are in two halves, because
-/// serde supports arrays of up to 32 items.
+/// serde supports arrays of up to 32 items. Hashes of the opening words follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TextSketch([[u8; BINS / 2]; 2]);
+pub struct TextSketch([[u8; BINS / 2]; 2], [u16; OPENING_WORDS]);
 
 impl TextSketch {
+    /// True if the texts begin with mostly the same words, unlike two notes above one footer.
+    pub fn opens_like(&self, other: &TextSketch) -> bool {
+        let shared = self.1.iter().filter(|word| other.1.contains(word));
+        shared.count() >= OPENING_SHARED_MIN
+    }
+
     /// True if the texts are nearly the same.
     pub fn resembles(&self, other: &TextSketch) -> bool {
         let (own, other) = (self.0.as_flattened(), other.0.as_flattened());
@@ -42,6 +54,8 @@ impl TextSketch {
 pub(crate) struct SketchBuilder {
     lowest: [u32; BINS],
     previous: u64,
+    opening: [u16; OPENING_WORDS],
+    opening_len: usize,
 }
 
 impl SketchBuilder {
@@ -49,19 +63,25 @@ impl SketchBuilder {
         SketchBuilder {
             lowest: [u32::MAX; BINS],
             previous: 0,
+            opening: [0; OPENING_WORDS],
+            opening_len: 0,
         }
     }
 
     pub(crate) fn add(&mut self, word: TextHash) {
         let pair = (self.previous.rotate_left(23) ^ word.0).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         self.previous = word.0;
+        if self.opening_len < OPENING_WORDS {
+            self.opening[self.opening_len] = word.0 as u16;
+            self.opening_len += 1;
+        }
         let bin = &mut self.lowest[(pair >> 58) as usize];
         *bin = (*bin).min((pair >> 26) as u32);
     }
 
     /// Returns `None` if the text is too short to be recognised.
     pub(crate) fn finish(&self) -> Option<TextSketch> {
-        let (mut sketch, mut used) = (TextSketch([[0; BINS / 2]; 2]), 0);
+        let (mut sketch, mut used) = (TextSketch([[0; BINS / 2]; 2], self.opening), 0);
         for (bin, lowest) in sketch.0.as_flattened_mut().iter_mut().zip(self.lowest) {
             if lowest != u32::MAX {
                 *bin = (lowest as u8).max(1);
@@ -87,7 +107,7 @@ mod tests {
     #[test]
     fn agreement_counts_each_used_bin_once() {
         let sketch = |bins: usize, value: u8| {
-            let mut sketch = TextSketch([[0; BINS / 2]; 2]);
+            let mut sketch = TextSketch([[0; BINS / 2]; 2], [0; OPENING_WORDS]);
             sketch.0.as_flattened_mut()[..bins].fill(value);
             sketch
         };

@@ -8,9 +8,13 @@ use std::collections::BTreeSet;
 
 use mailrook_dns::DnsName;
 use mailrook_mailauth::{AuthenticationResults, ClaimedAuthors, DomainAuthentication};
+use mailrook_mime::{decode_header, parse_address_list, parse_header_fields};
 use mailrook_types::Domain;
 
-use super::dmarc::trusted_forwarder;
+use super::{
+    content::{is_authenticated_service, is_via_name},
+    dmarc::trusted_forwarder,
+};
 use crate::{SpamScore, spam_report::SpamReport};
 
 /// Score for an unauthenticated From address in the recipient's own domain. It stays below the spam
@@ -35,9 +39,26 @@ pub(crate) fn score_impersonation<'a>(
         claim.includes_domain(&name)
             && verdict.domain_authentication(&name) == DomainAuthentication::NotAuthenticated
     });
-    if is_impostor && trusted_forwarder(verdict, forwarders).is_none() {
+    if is_impostor
+        && trusted_forwarder(verdict, forwarders).is_none()
+        && !is_by_service(octets, verdict)
+    {
         report.add_match("FROM_WITHIN_UNPROVEN", FROM_WITHIN);
     }
+}
+
+/// True if the only author is an authenticated service that names its user: "Address via Service".
+fn is_by_service(octets: &[u8], verdict: &AuthenticationResults) -> bool {
+    let mut fields = parse_header_fields(octets).filter(|field| field.has_name("From"));
+    let (Some(from), None) = (fields.next(), fields.next()) else {
+        return false;
+    };
+    let authors = parse_address_list(from.value);
+    let [author] = authors.as_slice() else {
+        return false;
+    };
+    let name = decode_header(author.name.as_deref().unwrap_or_default());
+    is_via_name(&name.to_lowercase()) && is_authenticated_service(verdict)
 }
 
 #[cfg(test)]

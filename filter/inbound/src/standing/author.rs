@@ -3,6 +3,8 @@
 use mailrook_mime::{decode_header, parse_address_list, parse_header_fields};
 use mailrook_types::{AccountId, Address};
 
+use crate::rule::content::{is_free_provider, is_via_name};
+
 /// Author as the header claims it. All texts are in lower case.
 #[derive(Default)]
 pub(super) struct Author {
@@ -53,7 +55,7 @@ impl Author {
         };
         let text = address.to_string();
         // Lists that rewrite `From` for DMARC, and sharing services, write "Alice via Name".
-        let is_via = name.contains(" via ") || name.contains("(via ");
+        let is_via = is_via_name(&name);
         let is_of_list =
             |post: String| post.contains(&format!(":{}", text.replace("-request@", "@")));
         author.is_list_itself = !is_via && post.is_some_and(is_of_list);
@@ -63,6 +65,12 @@ impl Author {
         author.shared_by = (is_via || author.is_list_itself || may_be_list).then_some(name);
         author.address = Some(address);
         author
+    }
+
+    /// Hashes the author's domain, unless anybody can get an address there.
+    pub(super) fn domain_key(&self, account: AccountId) -> Option<u64> {
+        let domain = self.address.as_ref()?.domain.as_str();
+        (!is_free_provider(domain)).then(|| key(account, domain))
     }
 
     /// Address of the author, unless everybody who posts to a list has it.

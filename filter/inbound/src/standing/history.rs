@@ -3,7 +3,7 @@
 //! The standing and the corrections of reputation are derived from the verdicts, so replacing a
 //! verdict undoes all its effects.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{cell::LazyCell, collections::BTreeMap, time::Duration};
 
 use mailrook_filter_tokens::TextSketch;
 use mailrook_types::Timestamp;
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::{Standing, author::AuthorKeys, results::AuthorProof};
 use crate::reputation::Correction;
 
-/// Maximum reports, and maximum rescues. With the other limits, a history takes at most 130 KB.
+/// Maximum reports, and maximum rescues. With the other limits, a history takes at most 140 KB.
 const VERDICTS_MAX: usize = 1_000;
 
 /// Maximum verdicts that keep their [`VerdictDetails`]. Spam campaigns are short.
@@ -51,8 +51,18 @@ pub(super) struct StoredVerdict {
 pub(super) struct VerdictDetails {
     pub(super) text: Option<TextSketch>,
     pub(super) list: Option<u64>,
+    /// Key of the author's domain.
+    pub(super) domain: Option<u64>,
     /// Keys of the reputation counters that the verdict corrects.
     pub(super) counters: Vec<[u8; 16]>,
+}
+
+/// Facts that may explain why a message resembles a reported one.
+pub(super) struct TextOrigin {
+    /// Key of the author's domain.
+    pub(super) domain: Option<u64>,
+    /// True if the authenticated author is the organisation that the text speaks for.
+    pub(super) is_owner: bool,
 }
 
 impl SenderHistory {
@@ -62,6 +72,7 @@ impl SenderHistory {
         author: &AuthorKeys,
         proof: AuthorProof,
         text: Option<&TextSketch>,
+        origin: impl FnOnce() -> TextOrigin,
     ) -> Option<Standing> {
         let mut rescued = Vec::new();
         for verdict in self
@@ -90,7 +101,10 @@ impl SenderHistory {
             }
         }
         let (text, mut newest) = (text?, self.verdicts.iter().take(DETAILS_MAX));
-        let similar = newest.find(|verdict| verdict.covers_text(author, proof, text))?;
+        let origin = LazyCell::new(origin);
+        let similar = newest.find(|verdict| {
+            verdict.covers_text(author, proof, text) && !verdict.spares(&origin, text)
+        })?;
         similar.is_report.then_some(Standing::ReportedText)
     }
 
@@ -149,13 +163,26 @@ impl SenderHistory {
     /// Estimated memory in bytes.
     pub(super) fn memory(&self) -> usize {
         let verdicts = self.verdicts.len();
-        256 + verdicts * 40 + verdicts.min(DETAILS_MAX) * 144 + self.correspondents.len() * 32
+        256 + verdicts * 40 + verdicts.min(DETAILS_MAX) * 176 + self.correspondents.len() * 32
     }
 }
 
 impl StoredVerdict {
     fn is_about(&self, author: &AuthorKeys) -> bool {
         self.sender.is_some() && (self.sender == author.person || self.sender == author.address)
+    }
+
+    /// True if this is a report, and a similar text has an innocent explanation.
+    fn spares(&self, origin: &TextOrigin, text: &TextSketch) -> bool {
+        let Some(details) = self.details.as_deref().filter(|_| self.is_report) else {
+            return false;
+        };
+        let is_same_domain = origin.domain.is_some() && origin.domain == details.domain;
+        let was_imitated =
+            origin.is_owner && !(is_same_domain && self.proof == AuthorProof::Passed);
+        let shares_only_footer =
+            is_same_domain && details.text.is_some_and(|known| !text.opens_like(&known));
+        was_imitated || shares_only_footer
     }
 
     fn covers_text(&self, author: &AuthorKeys, proof: AuthorProof, text: &TextSketch) -> bool {
@@ -196,6 +223,7 @@ mod tests {
             details: Some(Box::new(VerdictDetails {
                 text: None,
                 list: Some(9),
+                domain: Some(8),
                 counters: Vec::new(),
             })),
         }
@@ -224,7 +252,7 @@ mod tests {
         let mut history = SenderHistory::default();
         history.set_verdict(7, Some(verdict(7, true)));
         history.add_correspondents(&[5], Timestamp(3));
-        let stored = [0, 0, 1, 7, 1, 1, 7, 2, 0, 1, 0, 1, 9, 0, 1, 5, 6];
+        let stored = [0, 0, 1, 7, 1, 1, 7, 2, 0, 1, 0, 1, 9, 1, 8, 0, 1, 5, 6];
         assert_eq!(HISTORIES.encode(&history), stored);
     }
 }

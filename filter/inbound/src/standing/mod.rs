@@ -16,13 +16,14 @@ mod store;
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::{StreamExt, stream};
-use mailrook_filter_tokens::TextSketch;
+use mailrook_filter_tokens::{MessageContent, TextSketch};
 use mailrook_mailauth::AuthenticationResults;
 use mailrook_types::AccountId;
 use tokio::time::{Instant, timeout_at};
 
 use self::{
     author::Author,
+    history::TextOrigin,
     results::{AuthorProof, RecordedResults},
 };
 pub(crate) use self::{
@@ -34,7 +35,7 @@ pub use self::{
     sink::StandingSink,
     store::{forget_reports, remove_sender_history},
 };
-use crate::{SpamScore, filter::FilterState, spam_report::SpamReport};
+use crate::{SpamScore, filter::FilterState, rule::content::speaks_for, spam_report::SpamReport};
 
 /// Maximum number of accounts that are read at once for a message.
 const CONCURRENT_READS_MAX: usize = 128;
@@ -81,6 +82,9 @@ pub(crate) struct StandingQuery<'a> {
     pub(crate) octets: &'a [u8],
     pub(crate) results: &'a AuthenticationResults,
     pub(crate) text: Option<&'a TextSketch>,
+    pub(crate) content: Option<&'a MessageContent>,
+    /// True if the sending domain has a good reputation.
+    pub(crate) is_reputable: bool,
     pub(crate) histories: &'a RecipientHistories,
     /// Accounts for which the score would junk or delay the message.
     pub(crate) suspecting: Vec<AccountId>,
@@ -110,7 +114,18 @@ impl StandingQuery<'_> {
         let proof = RecordedResults::parse(&field).proof_of(&author);
         let (found, mut suspecting) = (&mut standings.by_account, self.suspecting);
         for (account, history) in &self.histories.found {
-            if let Some(standing) = history.standing(&author.keys(*account), proof, self.text) {
+            let origin = || TextOrigin {
+                domain: author.domain_key(*account),
+                is_owner: proof == AuthorProof::Passed
+                    && self
+                        .content
+                        .zip(author.address.as_ref())
+                        .is_some_and(|(content, from)| {
+                            speaks_for(content, from.domain.as_str(), self.is_reputable)
+                        }),
+            };
+            let keys = author.keys(*account);
+            if let Some(standing) = history.standing(&keys, proof, self.text, origin) {
                 found.insert(*account, standing);
             }
         }

@@ -1,6 +1,7 @@
 //! Reads back the `Authentication-Results` field (RFC 8601) that this site wrote.
 
 use mailrook_dns::DnsName;
+use mailrook_filter_api::STATUS_FIELD;
 use mailrook_mailauth::organisational_domain;
 use mailrook_mime::parse_header_fields;
 use serde::{Deserialize, Serialize};
@@ -24,7 +25,26 @@ impl RecordedResults {
     pub(super) fn parse(own_fields: &[u8]) -> RecordedResults {
         let mut fields = parse_header_fields(own_fields);
         let field = fields.find(|field| field.has_name("Authentication-Results"));
-        let text = String::from_utf8_lossy(field.map_or(&b""[..], |field| field.value));
+        RecordedResults::from_value(field.map_or(&b""[..], |field| field.value))
+    }
+
+    /// Parses the results in a delivered message that a client has uploaded again. Delivery puts
+    /// them between the first `Received` and the status. The uploader may have changed them.
+    pub(super) fn of_upload(message: &[u8]) -> RecordedResults {
+        let mut fields =
+            parse_header_fields(message).skip_while(|field| !field.has_name("Received"));
+        let results = fields
+            .nth(1)
+            .filter(|field| field.has_name("Authentication-Results"));
+        let has_status = fields
+            .next()
+            .is_some_and(|field| field.has_name(STATUS_FIELD));
+        let results = results.filter(|_| has_status);
+        RecordedResults::from_value(results.map_or(&b""[..], |field| field.value))
+    }
+
+    fn from_value(value: &[u8]) -> RecordedResults {
+        let text = String::from_utf8_lossy(value);
         // Reasons may quote a sender. The writer leaves no quotes or backslashes inside them.
         let unquoted: String = text.split('"').step_by(2).collect();
         RecordedResults(unquoted.split(';').filter_map(parse_result).collect())

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use mailrook_bayes::{TrainingVerdict, VerdictSink};
+use mailrook_bayes::{TrainingVerdict, VerdictSink, VerdictSource};
 use mailrook_filter_api::STATUS_FIELD;
 use mailrook_mime::parse_header_fields;
 use mailrook_store_api::{SharedTables, StoreError};
@@ -99,6 +99,12 @@ fn to_stored(
     if !contradicts_filter {
         subjects.clear();
     }
+    // An upload's fields earn no trust, and affect no other user.
+    let is_upload = verdict.prefix.is_empty() && verdict.source == VerdictSource::User;
+    let results = match is_upload && is_report {
+        true => RecordedResults::of_upload(&verdict.content),
+        false => results,
+    };
     let keys = author.keys(account);
     Some(StoredVerdict {
         message: truncate(&verdict.message.0),
@@ -111,6 +117,7 @@ fn to_stored(
         details: Some(Box::new(VerdictDetails {
             text: verdict.tokens.sketch(),
             list: keys.list,
+            domain: author.domain_key(account),
             counters: subjects.iter().map(current_key).collect(),
         })),
     })

@@ -308,3 +308,73 @@ async fn new_alias_domain_has_colleagues_within_seconds() {
         .await;
     assert!(front.mail("INBOX").await[1].contains("FROM_NAME_COLLEAGUE"));
 }
+
+#[tokio::test]
+async fn link_to_the_senders_own_domain_is_no_excuse() {
+    for (path, label, expected) in [
+        (
+            "#user@example.test",
+            "https://example.test/login",
+            "Junk LINK_HAS_RECIPIENT=4.5,LINK_SHOWS_OUR_DOMAIN=3.0",
+        ),
+        (
+            "#user@example.test",
+            "Mail for user@example.test",
+            "Junk LINK_HAS_RECIPIENT=4.5,RECIPIENT_QUOTED=2.0",
+        ),
+        (
+            "#email=user@example.test",
+            "Confirm user@example.test",
+            "INBOX LINK_HAS_RECIPIENT=4.5",
+        ),
+        (
+            "#/reset?email=user@example.test",
+            "Reset",
+            "INBOX LINK_HAS_RECIPIENT=1.0",
+        ),
+        (
+            "monitor",
+            "https://example.test/",
+            "INBOX LINK_SHOWS_OUR_DOMAIN=1.0",
+        ),
+    ] {
+        let body = format!("<a href='https://good.test/{path}'>{label}</a>");
+        check(HTML, &body, expected).await;
+    }
+}
+
+#[tokio::test]
+async fn form_may_name_the_site_only_in_its_header() {
+    for (field, more) in [
+        (
+            "From: \"example.test\" <a@good.test>",
+            ",FROM_NAME_OUR_DOMAIN=1.0",
+        ),
+        ("Subject: [example.test] Enquiry", ""),
+    ] {
+        let expected = format!("INBOX REPLY_TO_FREEMAIL=1.0{more}");
+        check(&format!("{FREEMAIL}\n{field}"), "$1,200,000?", &expected).await;
+    }
+}
+
+#[tokio::test]
+async fn only_an_authenticated_service_may_name_a_colleague() {
+    let rig = Rig::new().await;
+    add_person(&rig, "zoe@example.test", "Zoe Stone").await;
+    let front = rig.front_with(|settings| settings.greylist = GreylistScopeConfig::Never);
+    let via = "\"zoe@example.test (via Docs)\"";
+    for (name, domain, expected) in [
+        ("Zoe Stone", "good", "INBOX none"),
+        (via, "good", "INBOX none"),
+        ("Zoe Stone", "plain", "INBOX FROM_NAME_COLLEAGUE=1.5"),
+        (via, "plain", "INBOX FROM_WITHIN_UNPROVEN=2.5"),
+        (
+            "Zoe Stone",
+            "examp1e",
+            "Junk FROM_LOOKALIKE_DOMAIN=3.5,FROM_NAME_COLLEAGUE=1.5",
+        ),
+    ] {
+        let header = format!("From: {name} <notifications@{domain}.test>\nList-Id: <l.test>");
+        assert_eq!(deliver(&front, &header, "x").await, expected, "{header}");
+    }
+}

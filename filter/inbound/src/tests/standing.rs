@@ -190,7 +190,7 @@ async fn forgery_earns_its_victim_no_blame() {
     site.label(&forged, Some(Junk)).await;
     site.arrives("Junk", ODD, SENDER, "two").await;
     let genuine = site.arrives("INBOX", GOOD, SENDER, OFFER).await;
-    let appended = format!("{}From: {SENDER}\r\n\r\ntext\r\n", genuine.0);
+    let appended = format!("Received: by old.test\r\n{}{}", genuine.0, genuine.1);
     site.label(&(String::new(), appended), Some(Junk)).await;
     site.arrives("INBOX", GOOD, SENDER, "three").await;
 }
@@ -438,4 +438,46 @@ if address :is "from" "a@good.test" { fileinto "Junk"; }
     assert_eq!(site.rig.queued().await, 0);
     site.arrives("INBOX", GOOD, "b@good.test", "two").await;
     assert_eq!(site.rig.queued().await, 1);
+}
+
+#[tokio::test]
+async fn report_by_append_junks_an_authenticated_sender() {
+    let site = Site::lenient().await;
+    let (fields, text) = site.arrives("INBOX", GOOD, SENDER, "one").await;
+    let upload = (String::new(), format!("{fields}{text}"));
+    site.label(&upload, Some(Junk)).await;
+    site.arrives("Junk", GOOD, SENDER, "two").await;
+    site.label(&upload, Some(Good)).await;
+    let next = site.arrives("INBOX", GOOD, SENDER, "three").await;
+    assert!(!next.0.contains("RESCUED_SENDER"), "{next:?}");
+}
+
+#[tokio::test]
+async fn reported_imitation_spares_only_the_original() {
+    for (team, client, host, mailbox) in [
+        ("Good", GOOD, "www.good.test", "INBOX"),
+        ("Good", ODD, "www.good.test", "Junk"),
+        ("Good", GOOD, "odd.test", "Junk"),
+        ("Sales", GOOD, "www.good.test", "Junk"),
+    ] {
+        let site = Site::lenient().await;
+        let text = |host: &str| format!("{OFFER}\nThe {team} team https://{host}/a");
+        let first = site
+            .arrives("INBOX", ODD, "x@odd.test", &text("odd.test"))
+            .await;
+        site.label(&first, Some(Junk)).await;
+        site.arrives(mailbox, client, SENDER, &text(host)).await;
+    }
+}
+
+#[tokio::test]
+async fn footer_of_a_domain_is_not_reported_text() {
+    let site = Site::lenient().await;
+    let advert = format!("Join the webinar on Thursday.\n\n{OFFER}");
+    let first = site.arrives("INBOX", GOOD, SENDER, &advert).await;
+    site.label(&first, Some(Junk)).await;
+    let note = format!("Please sign the attached today.\n\n{OFFER}");
+    site.arrives("INBOX", GOOD, "b@good.test", &note).await;
+    let copy = format!("Dear Bob,\n\n{advert}");
+    site.arrives("Junk", GOOD, "c@good.test", &copy).await;
 }

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD};
-use mailrook_filter_tokens::limits::LINKS_MAX;
+use mailrook_filter_tokens::{MessageContent, limits::LINKS_MAX};
 use mailrook_types::Address;
 use percent_encoding::percent_decode_str;
 
@@ -38,7 +38,7 @@ struct Link<'a> {
 
 /// Scores the links of a message.
 pub(super) fn score(facts: &ContentFacts<'_>, matches: &mut Matches) {
-    let links = links(facts);
+    let links = links(facts.content);
     if links.is_empty() {
         return;
     }
@@ -58,20 +58,20 @@ pub(super) fn score(facts: &ContentFacts<'_>, matches: &mut Matches) {
 
 /// Corroborates a match by the hosts of all links.
 pub(super) fn score_hosts(facts: &ContentFacts<'_>, matches: &mut Matches) {
-    for link in links(facts) {
+    for link in links(facts.content) {
         link.score_host(matches);
     }
 }
 
 /// True if a link leads to `domain`.
-pub(super) fn leads_to(facts: &ContentFacts<'_>, domain: &str) -> bool {
-    let links = links(facts);
+pub(super) fn leads_to(content: &MessageContent, domain: &str) -> bool {
+    let links = links(content);
     links.iter().any(|link| is_within(link.host(), domain))
 }
 
 /// True if the message has links, and none is the author's own or a click tracker.
 pub(super) fn are_all_foreign(facts: &ContentFacts<'_>) -> bool {
-    let links = links(facts);
+    let links = links(facts.content);
     !links.is_empty() && links.iter().all(|link| link.is_foreign(facts))
 }
 
@@ -107,19 +107,21 @@ fn score_fragments(
         matches.add("LINK_HAS_RECIPIENT", EXPLAINED);
         // Single-page applications keep their routes and parameters in the fragment.
         let bare = fragment.trim_start_matches(['/', '!', '?']);
-        let is_route = (fragment.starts_with(['/', '!']) || fragment.contains(['?', '&']))
-            && !forms.iter().any(|form| bare.starts_with(form.as_str()));
-        let is_own = is_within(link.host(), facts.author_organisation);
-        if !(is_own || is_route || link.has_any(SUBSCRIPTION_WORDS)) {
+        let is_bare = forms.iter().any(|form| bare.starts_with(form.as_str()));
+        let is_route =
+            (fragment.starts_with(['/', '!']) || fragment.contains(['?', '&'])) && !is_bare;
+        if is_route || link.has_any(SUBSCRIPTION_WORDS) {
+            continue;
+        }
+        matches.add("LINK_HAS_RECIPIENT", LINK_HAS_RECIPIENT);
+        // A service may pass `#email=…` to its own page, and would quote the address too.
+        if is_bare || !is_within(link.host(), facts.author_organisation) {
             is_suspect = true;
             link.score_host(matches);
         }
     }
-    if is_suspect {
-        matches.add("LINK_HAS_RECIPIENT", LINK_HAS_RECIPIENT);
-        if facts.quotes(domain) {
-            matches.add("RECIPIENT_QUOTED", CORROBORATION);
-        }
+    if is_suspect && facts.quotes(domain) {
+        matches.add("RECIPIENT_QUOTED", CORROBORATION);
     }
 }
 
@@ -136,7 +138,11 @@ fn score_labels(facts: &ContentFacts<'_>, links: &[Link<'_>], domain: &str, matc
         if facts.is_known_list() || facts.is_reply() {
             return;
         }
-        if link.is_foreign(facts) && !*is_bulk.get_or_insert_with(|| facts.is_bulk()) {
+        // Registrars and monitors label their own links with our site, but not with a page of it.
+        let path = link.label.split_once(domain).map_or("", |(_, rest)| rest);
+        let shows_page = path.starts_with('/') && path.trim_end().len() > 1;
+        let is_deceptive = link.is_foreign(facts) || (shows_page && !link.has_any(TRACKER_WORDS));
+        if is_deceptive && !*is_bulk.get_or_insert_with(|| facts.is_bulk()) {
             matches.add("LINK_SHOWS_OUR_DOMAIN", LINK_SHOWS_OUR_DOMAIN);
             link.score_host(matches);
         } else {
@@ -167,8 +173,8 @@ fn address_forms(recipient: &Address) -> Vec<String> {
 }
 
 /// Collects the links of the HTML parts, or else the URLs in the text.
-fn links<'a>(facts: &ContentFacts<'a>) -> Vec<Link<'a>> {
-    let parts = &facts.content.texts;
+fn links(content: &MessageContent) -> Vec<Link<'_>> {
+    let parts = &content.texts;
     let anchors = parts.iter().flat_map(|part| {
         part.anchors.iter().filter_map(move |(target, label)| {
             let url = target.strip_prefix("http")?.trim_start_matches('s');
@@ -176,7 +182,7 @@ fn links<'a>(facts: &ContentFacts<'a>) -> Vec<Link<'a>> {
             url.starts_with("://").then_some(Link { url, label })
         })
     });
-    let links: Vec<Link<'a>> = anchors.take(LINKS_MAX).collect();
+    let links: Vec<Link<'_>> = anchors.take(LINKS_MAX).collect();
     if !links.is_empty() {
         return links;
     }

@@ -19,6 +19,10 @@ use mailrook_mime::{decode_header, parse_header_fields};
 use mailrook_types::Address;
 use memchr::memmem::Finder;
 
+pub(crate) use self::{
+    reply_to::is_free_provider,
+    sender::{is_authenticated_service, is_via_name, speaks_for},
+};
 use crate::{SpamScore, colleagues::ColleagueIndex, spam_report::SpamReport};
 
 /// Score for SpamAssassin's test string, as there.
@@ -75,7 +79,7 @@ pub(crate) fn score_content(
     attachment::score(&content.root, &mut matches);
     reply_to::score(&facts, &mut matches);
     link::score(&facts, &mut matches);
-    sender::score(&facts, colleagues, &mut matches);
+    sender::score(&facts, authentication, colleagues, &mut matches);
     // The site's own services, such as its web shop, may use its names as they like.
     let is_from_own_domain = |recipient: &&Address| {
         DnsName::parse(recipient.domain.as_str()).is_ok_and(|domain| {

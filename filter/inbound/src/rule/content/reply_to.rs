@@ -3,7 +3,9 @@
 
 use mailrook_types::HeaderAddress;
 
-use super::{CORROBORATION, ContentFacts, EXPLAINED, Matches, is_within, organisation};
+use super::{
+    CORROBORATION, ContentFacts, EXPLAINED, Matches, is_within, names_domain, organisation, sender,
+};
 use crate::SpamScore;
 
 /// Leaves room for a web form whose mail is not authenticated.
@@ -66,8 +68,13 @@ pub(super) fn score(facts: &ContentFacts<'_>, matches: &mut Matches) {
         let domain = recipient.domain.as_str();
         is_within(facts.author_domain, domain) || facts.texts().any(|text| text.contains(domain))
     });
-    let quotes_visitor = facts.quotes(&address) && !(has_sum && has_phrase);
-    let is_form = names_site || quotes_visitor || super::sender::is_relayed(facts);
+    let heading = format!("{} {subject}", sender::display_name(facts).to_lowercase());
+    let has_site_heading = facts.recipients.iter().any(|recipient| {
+        let mut words = heading.split_whitespace();
+        words.any(|word| !word.contains('@') && names_domain(word, recipient.domain.as_str()))
+    });
+    let resembles_form = (has_site_heading || facts.quotes(&address)) && !(has_sum && has_phrase);
+    let is_form = names_site || resembles_form || sender::is_relayed(facts);
     if is_form && !is_undisclosed {
         return matches.add("REPLY_TO_FREEMAIL", EXPLAINED);
     }
@@ -121,7 +128,7 @@ fn has_same_local_part(one: &HeaderAddress, other: &HeaderAddress) -> bool {
 }
 
 /// True if anybody can get an address in this lower-case domain.
-pub(super) fn is_free_provider(domain: &str) -> bool {
+pub(crate) fn is_free_provider(domain: &str) -> bool {
     let brand = domain.split('.').next().unwrap_or_default();
     (FREE_BRANDS.contains(&brand) && organisation(domain) == domain)
         || (FREE_DOMAINS.contains(domain) && FREE_DOMAINS.split(' ').any(|free| free == domain))
