@@ -1,8 +1,7 @@
 //! Request that changes the special use of a mailbox (RFC 6154).
 
-use mailrook_bayes::SpecialUseChange;
 use mailrook_store_api::{
-    MailstoreCalls,
+    MailstoreCalls, SpecialUseChange,
     shard::{CommandRefusal, MailboxRef, account_operation},
 };
 use mailrook_types::{Address, MailboxName, SpecialUse};

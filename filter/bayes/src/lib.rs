@@ -43,7 +43,6 @@ mod rows;
 mod samples;
 mod scope;
 mod seeding;
-mod special_use_change;
 mod stored_message;
 mod trainer;
 mod training;
@@ -61,7 +60,6 @@ pub use classification::{
 pub use mailrook_filter_tokens::{MessageTokens, TokenHash, TokenVersionError, limits};
 pub use model::{JunkClassifier, ModelStats};
 pub use model_copy::{REFRESH_INTERVAL, REFRESH_TIMEOUT};
-pub use special_use_change::SpecialUseChange;
 pub use trainer::JunkTrainer;
 pub use training::TrainingSample;
 pub use user_action::{UserMailAction, is_junk_keyword};

@@ -46,6 +46,7 @@ pub mod shared_state;
 mod shared_tables;
 mod sharing_owners;
 pub mod site_domain;
+mod special_use_change;
 mod stall_observer;
 mod subaddress;
 mod subaddress_owner;
@@ -82,6 +83,7 @@ pub use search_index::{CandidateFilter, SearchIndex, SearchIndexDump};
 pub use shared_barrier::{Leadership, SharedBarrier};
 pub use shared_tables::SharedTables;
 pub use sharing_owners::{SHARING_OWNERS_MAX, ShareAudience, SharingOwners};
+pub use special_use_change::SpecialUseChange;
 pub use stall_observer::{StallObserver, current_stall_observer, with_stall_observer};
 pub use subaddress_owner::{
     address_exists, canonical_recipient, subaddress_owner, subaddress_owner_with, subaddress_owners,

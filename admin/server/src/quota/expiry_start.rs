@@ -5,9 +5,8 @@
 
 use std::time::Duration;
 
-use mailrook_bayes::SpecialUseChange;
 use mailrook_store_api::{
-    SharedTables,
+    SharedTables, SpecialUseChange,
     shard::MailboxInfo,
     shared_state::{Codec, Table},
     table_ids::EXPIRY_STARTS,

@@ -8,13 +8,12 @@ mod sharing;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use mailrook_bayes::SpecialUseChange;
 use mailrook_jmap::{
     Arguments, CallContext, Id, IdReference, Invocation, MethodError, SetArguments, SetError,
     SetErrorType, SetResponse, sort_creations,
 };
 use mailrook_store_api::{
-    MailstoreCalls, OperationTracker,
+    MailstoreCalls, OperationTracker, SpecialUseChange,
     guest_access::{RESERVED_NAME_TEXT, is_reserved_name, owner_prefix},
     meta::PolicySubject,
     namespaces::NamespaceLayout,

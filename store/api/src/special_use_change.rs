@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
-use mailrook_store_api::{
+use mailrook_types::{AccountId, MailboxId, SpecialUse, Timestamp};
+
+use crate::{
     Mailstore, SharedTables, StoreError,
     shared_state::{Codec, Table},
     table_ids::EXPIRY_STARTS,
 };
-use mailrook_types::{AccountId, MailboxId, SpecialUse, Timestamp};
 
 const MARKS: Table<bool> = Table::new(EXPIRY_STARTS, Codec::JSON);
 
