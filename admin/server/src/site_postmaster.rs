@@ -89,7 +89,8 @@ impl RequestHandler {
         Ok(is_shared.then(|| {
             let text = format!(
                 "Mail for the site's postmaster goes to {postmaster}. Nobody chose that domain, and \
-                 no local domain contains the hostname."
+                 no local domain contains the hostname, so mail for other domains without a \
+                 postmaster waits in the queue."
             );
             warning(text)
                 .with_advice("Name the site's own domain: `mailrook admin postmaster DOMAIN`.")

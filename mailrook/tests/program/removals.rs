@@ -158,10 +158,9 @@ fn postmaster_mail_never_passes_to_the_next_account() {
     let says = |line: &str, texts: &[&str]| check(node, line, 0, texts).unwrap();
     says("domain add b.test", &[]);
     says("account add bob@b.test --no-password", &[]);
-    says("account rename alice@example.test alice@b.test", &[]);
-    says("alias show postmaster@example.test", &["alice@b.test"]);
+    says("admin postmaster example.test", &[]);
     says(
-        "account remove alice@b.test --yes",
+        "account rename alice@example.test alice@b.test",
         &["no account gets the mail for", "postmaster@b.test"],
     );
     let is_reported = || {

@@ -5,8 +5,9 @@
 //! `user+mailbox`, with any of the site's recipient delimiters; the
 //! domain's back end; `postmaster` and `abuse`, which exist in every domain (RFC 5321 §4.5.1,
 //! RFC 2142); the domain's catch-all. Mail for a `postmaster` that is neither account nor alias
-//! goes to the address in the setting [`SETTING_POSTMASTER`], else to the site's postmaster. If that
-//! has no recipient, it resolves to itself as if it were remote, so that its mail waits in the queue.
+//! goes to the address in the setting [`SETTING_POSTMASTER`], else to the postmaster of the site
+//! domain, if an administrator or the hostname names one. Without a recipient, it resolves to itself
+//! as if it were remote, so that its mail waits in the queue.
 //! Below [`Feature::PostmasterAliases`], the oldest account of the domain or of the cluster gets the
 //! mail instead. `abuse` has a setting of its own, and otherwise goes to `postmaster`.
 //!
@@ -16,7 +17,7 @@
 use std::collections::{HashSet, VecDeque};
 
 use mailrook_kv::KvError;
-use mailrook_types::{AccountId, Address, Feature, LocalPart, MailboxName};
+use mailrook_types::{AccountId, Address, Domain, Feature, LocalPart, MailboxName};
 
 use crate::{
     AccountHome, AccountRecord, AliasRecord, DomainRecord, ExternalRecipient, LocalRecipient,
@@ -51,7 +52,7 @@ enum AddressMeaning {
     Fallback(Address),
     /// Unknown user of a domain with this back end.
     Backend(String),
-    /// The site's postmaster, which has no recipient.
+    /// A postmaster that has no recipient.
     Vacant(Address),
     Unknown,
 }
@@ -169,7 +170,7 @@ fn expand_for_delivery(
     // The account in the setting may be gone.
     rules.settings = false;
     let found = expand(tables, from, rules)?;
-    match postmaster_fallback(tables)? {
+    match postmaster_fallback(tables, &address.domain)? {
         Some(site) if found.is_empty() => expand_past_dead_alias(tables, address, site, rules),
         _ => Ok(found),
     }
@@ -194,14 +195,20 @@ fn expand_past_dead_alias(
     Ok(found)
 }
 
-/// Returns the site's postmaster; `None` below the feature level, and before the first account.
-fn postmaster_fallback(tables: Tables<'_>) -> Result<Option<Address>, KvError> {
+/// Returns the site's postmaster if it can stand in for that of `domain`, and otherwise the domain's
+/// own. `None` below the feature level, and before the first account.
+fn postmaster_fallback(tables: Tables<'_>, domain: &Domain) -> Result<Option<Address>, KvError> {
     if !tables.has_feature(Feature::PostmasterAliases)? || tables.counter(key::NEXT_ACCOUNT)? == 0 {
         return Ok(None);
     }
-    Ok(tables
-        .site_domain()?
-        .map(|site| postmaster_of(&site.domain)))
+    // A site domain that nobody named is merely the oldest, and may be a customer's.
+    if let Some(site) = tables.named_site_domain()? {
+        let postmaster = postmaster_of(&site.domain);
+        if site.backend.is_some() || site.renaming_from.is_some() || tables.is_taken(&postmaster)? {
+            return Ok(Some(postmaster));
+        }
+    }
+    Ok(Some(postmaster_of(domain)))
 }
 
 impl ExpandedAddresses {
@@ -464,7 +471,7 @@ fn reserved_meaning(
     if setting == SETTING_ABUSE {
         return Ok(AddressMeaning::Fallback(postmaster_of(&address.domain)));
     }
-    let site = postmaster_fallback(tables)?;
+    let site = postmaster_fallback(tables, &domain.domain)?;
     let is_pending = (tables.postmaster_cursor()?)
         .is_some_and(|last| key::domain(&last) < key::domain(&domain.domain));
     let own = match site.is_none() || is_pending {

@@ -1,9 +1,11 @@
-//! Reports mail that waits because the site's postmaster has no recipient.
+//! Reports mail that waits because a postmaster has no recipient.
 
 use mailrook_admin_api::{Finding, Severity, Subsystem};
 use mailrook_sender::awaits_postmaster;
 use mailrook_store_api::{
-    AccountDirectory, MailQueue, StoreError, meta::RecipientResolution, site_domain::SiteDomain,
+    AccountDirectory, MailQueue, StoreError,
+    meta::RecipientResolution,
+    site_domain::{SiteDomain, SiteDomainOrigin},
 };
 use mailrook_types::{Address, Domain};
 
@@ -35,16 +37,24 @@ async fn awaited_postmaster(
     let Some(site) = SiteDomain::find(directory, hostname).await? else {
         return Ok(None);
     };
-    let postmaster = directory.canonical_address(&site.postmaster()).await?;
-    match directory.resolve(&postmaster).await? {
-        RecipientResolution::Local { elsewhere, .. } if elsewhere.contains(&postmaster) => {}
-        _ => return Ok(None),
+    // A named site domain stands in for all others.
+    if site.origin != SiteDomainOrigin::Default
+        && vacancy(directory, &site.postmaster()).await?.is_none()
+    {
+        return Ok(None);
     }
     for (shard, summary) in ShardQueueSummaries::of_all(queue).await.shards {
         for backlog in summary.destinations {
             if !directory.has_domain(&backlog.destination).await? {
                 continue;
             }
+            let own = Address {
+                domain: backlog.destination.clone(),
+                ..site.postmaster()
+            };
+            let Some(postmaster) = vacancy(directory, &own).await? else {
+                continue;
+            };
             let (jobs, _) = queue
                 .list_jobs(shard, None, Some(backlog.destination), OLDEST_JOBS)
                 .await?;
@@ -57,4 +67,18 @@ async fn awaited_postmaster(
         }
     }
     Ok(None)
+}
+
+/// Returns the canonical address of a postmaster that has no recipient.
+async fn vacancy(
+    directory: &dyn AccountDirectory,
+    postmaster: &Address,
+) -> Result<Option<Address>, StoreError> {
+    let postmaster = directory.canonical_address(postmaster).await?;
+    Ok(match directory.resolve(&postmaster).await? {
+        RecipientResolution::Local { elsewhere, .. } if elsewhere.contains(&postmaster) => {
+            Some(postmaster)
+        }
+        _ => None,
+    })
 }

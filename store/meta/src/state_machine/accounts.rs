@@ -118,6 +118,7 @@ impl CommandHandler<'_, '_> {
             self.refuse_taken(&to)?;
         }
         self.remove_default_alias(&to)?;
+        self.leave_default_alias(&record.address, &to)?;
         // Aliases name the account, and follow it.
         self.replace_target(&record.address, Some(&to))?;
         let suspension = PolicySubject::Domain(to.domain.clone());

@@ -40,8 +40,7 @@ impl CommandHandler<'_, '_> {
         Ok(())
     }
 
-    /// Makes a site's first account the postmaster of its domain. It is the site's postmaster too,
-    /// unless the administrator or the hostname names another domain as the site's own.
+    /// Makes a site's first account the postmaster of its domain.
     pub(super) fn appoint_first_account(
         &mut self,
         record: &AccountRecord,
@@ -49,11 +48,20 @@ impl CommandHandler<'_, '_> {
         if record.id.0 != 1 || !self.tables().has_feature(Feature::PostmasterAliases)? {
             return Ok(());
         }
-        self.add_default_alias(&record.address.domain, &record.address)?;
-        if self.tables().named_site_domain()?.is_none()
-            && let Some(site) = self.tables().site_domain()?
+        self.add_default_alias(&record.address.domain, &record.address)
+    }
+
+    /// Takes an account that moves to another domain out of its old domain's default alias.
+    pub(super) fn leave_default_alias(
+        &mut self,
+        from: &Address,
+        to: &Address,
+    ) -> Result<(), HandlerError> {
+        let alias = postmaster_of(&from.domain);
+        if self.tables().is_default_alias(&alias)?
+            && self.tables().primary_address(from)?.domain != to.domain
         {
-            self.add_default_alias(&site.domain, &record.address)?;
+            self.remove_alias(alias, std::slice::from_ref(from))?;
         }
         Ok(())
     }

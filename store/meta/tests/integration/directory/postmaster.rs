@@ -57,7 +57,7 @@ fn upgrade_keeps_postmasters_within_their_domain_only() {
         assert_eq!(directory.resolve("abuse@acme.test"), "a3");
         remove_account(&mut directory, "ops@example.test");
         directory.account("ops@example.test");
-        assert_eq!(directory.resolve("abuse@acme.test"), POSTMASTER);
+        assert_eq!(directory.resolve("abuse@acme.test"), "postmaster@acme.test");
     }
 }
 
@@ -102,6 +102,17 @@ fn postmaster_with_a_dangling_target_still_resolves() {
     directory.alias("desk@other.test", &["bob@example.test"]);
     directory.alias("postmaster@other.test", &["desk@other.test"]);
     remove_account(&mut directory, "bob@example.test");
+    assert_eq!(
+        directory.resolve("abuse@other.test"),
+        "postmaster@other.test"
+    );
+    let node = r#"{"hostname":"mx.example.test"}"#;
+    put_policy(
+        &mut directory,
+        PolicyKind::MASTER,
+        PolicySubject::Site,
+        node,
+    );
     assert_eq!(directory.resolve("abuse@other.test"), "a1");
 }
 
@@ -142,4 +153,37 @@ fn default_alias_keeps_its_format_and_needs_level_15() {
         assert_eq!(marks.pop().map(|mark| mark.value), expected);
         upgrade(&mut directory);
     }
+}
+
+#[test]
+fn oldest_domain_gets_no_mail_of_another_domain() {
+    let mut directory = Directory::new();
+    upgrade(&mut directory);
+    for name in ["first.test", "other.test"] {
+        directory.done(MetaCommand::AddDomain(domain(name)));
+    }
+    directory.account("ann@first.test");
+    assert_eq!(directory.resolve("abuse@example.test"), POSTMASTER);
+    let chosen = r#"{"domain":"example.test","origin":"chosen"}"#;
+    put_policy(
+        &mut directory,
+        PolicyKind::SITE_POSTMASTER,
+        PolicySubject::Site,
+        chosen,
+    );
+    let waiting = "postmaster@other.test";
+    assert_eq!(directory.resolve("abuse@other.test"), waiting);
+    directory.done(MetaCommand::RemoveDomain(domain("example.test")));
+    assert_eq!(directory.resolve("abuse@other.test"), waiting);
+}
+
+#[test]
+fn default_alias_does_not_follow_into_another_domain() {
+    let mut directory = new_site();
+    directory.done(MetaCommand::AddDomain(domain("other.test")));
+    directory.done(MetaCommand::RenameAccount {
+        from: address("ann@example.test"),
+        to: address("ann@other.test"),
+    });
+    assert_eq!(directory.resolve("abuse@example.test"), POSTMASTER);
 }
