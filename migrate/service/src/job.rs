@@ -24,7 +24,7 @@ use crate::{
     MigrationService,
     engine::{AccountEngine, Source, Step},
     record::{Counts, Findings, Migration, Phase, Request, not_copied},
-    sharing::Sharing,
+    sharing::{GroupCheck, Sharing},
 };
 
 /// Interval at which a running pass stores its progress.
@@ -88,6 +88,7 @@ pub(crate) async fn run(
     service: Arc<MigrationService>,
     account: AccountId,
     token: Option<u64>,
+    group: GroupCheck,
 ) -> Result<JobOutcome, JobError> {
     let Some(mut job) = Job::claim(Arc::clone(&service), account, token).await? else {
         // An earlier job may have ended the migration, and lost the reply to its last write.
@@ -96,7 +97,7 @@ pub(crate) async fn run(
         return Ok(JobOutcome::Ended { leftovers });
     };
     job.settle_home().await?;
-    job.work().await?;
+    job.work(&group).await?;
     job.disconnect().await;
     Ok(match job.record.has_ended() {
         true => JobOutcome::Ended {
@@ -157,14 +158,14 @@ impl Job {
         Ok(Some(job))
     }
 
-    async fn work(&mut self) -> Result<(), JobError> {
+    async fn work(&mut self, group: &GroupCheck) -> Result<(), JobError> {
         let (phase, request) = (self.record.phase, self.record.request);
         match request {
             _ if phase.is_final() => self.end(phase).await,
             Some(Request::Cancel) => self.end(Phase::Cancelled).await,
             // Committed by an earlier job.
             Some(Request::Cutover { .. }) if phase.lives_here() => self.complete(None).await,
-            Some(Request::Cutover { period, force }) => self.cut_over(period, force).await,
+            Some(Request::Cutover { period, force }) => self.cut_over(period, force, group).await,
             Some(Request::Rollback { force }) => self.roll_back(force).await,
             Some(Request::Finish { force }) => self.finish(force).await,
             Some(Request::Sync) | None => self.follow().await,

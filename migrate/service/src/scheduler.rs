@@ -23,8 +23,9 @@ use crate::{
     MigrationService,
     job::{self, JobError, JobOutcome},
     lease::Tally,
-    record::{Migration, Phase},
+    record::{Migration, Phase, Request},
     service::SETTING_CHANGES,
+    sharing::GroupCheck,
 };
 
 /// Interval between passes over an account, and so the longest delay of mail that reaches the back
@@ -82,6 +83,18 @@ struct Entry {
     error: Option<String>,
     /// Fencing token of this process's last job.
     token: Option<u64>,
+    group: GroupCheck,
+}
+
+impl Entry {
+    /// True if a cutover is pending, and the account's group waits for its verification.
+    fn is_unverified(&self) -> bool {
+        self.group == GroupCheck::Due
+            && matches!(
+                self.record.request,
+                Some(Request::Cutover { force: false, .. })
+            )
+    }
 }
 
 struct Running {
@@ -124,6 +137,9 @@ impl Scheduler {
             if let Err(error) = self.refresh().await {
                 debug!(%error, "cannot read the migrations");
             }
+            if let Err(error) = self.check_groups().await {
+                debug!(%error, "cannot check the accounts that share folders");
+            }
             if let Some((changes, _)) = &self.scanned {
                 *self.tally.lock() = self.count();
                 if self.entries.is_empty() {
@@ -150,6 +166,7 @@ impl Scheduler {
         self.service.rate_limit.set_rate(self.service.rate().await?);
         let (records, now) = (self.service.table.all().await?, Instant::now());
         self.leftovers = find_leftovers(&self.service, &records).await?;
+        let linked = self.service.linked_accounts().await?;
         let mut before = std::mem::take(&mut self.entries);
         for record in records.into_iter().filter(|record| !record.has_ended()) {
             let entry = match before.remove(&record.account) {
@@ -157,6 +174,10 @@ impl Scheduler {
                     Entry { record, ..known }
                 }
                 _ => Entry {
+                    group: match linked.contains(&record.account) {
+                        true => GroupCheck::Due,
+                        false => GroupCheck::Passed,
+                    },
                     record,
                     due: now,
                     failures: 0,
@@ -177,12 +198,35 @@ impl Scheduler {
         Ok(())
     }
 
+    /// Decides on the waiting cutovers, once all accounts with shares are verified or have failed.
+    async fn check_groups(&mut self) -> Result<(), StoreError> {
+        let mut users = Vec::new();
+        for entry in self.entries.values() {
+            if entry.group == GroupCheck::Verified {
+                users.push(entry.record.user.clone());
+            }
+        }
+        if users.is_empty() || self.entries.values().any(Entry::is_unverified) {
+            return Ok(());
+        }
+        let mut refusals = self.service.held_back(&users).await?;
+        for (id, entry) in &mut self.entries {
+            if entry.group == GroupCheck::Verified {
+                let refusal = refusals.remove(id);
+                entry.group = refusal.map_or(GroupCheck::Passed, GroupCheck::Failed);
+                entry.due = Instant::now();
+            }
+        }
+        Ok(())
+    }
+
     /// Starts due jobs of one kind until its concurrency limit is reached.
     fn fill(&mut self, lane: Lane) {
         let busy = self.running.values().filter(|job| job.lane == lane).count();
         let now = Instant::now();
         let is_ready = |entry: &&Entry| {
             entry.due <= now
+                && entry.group != GroupCheck::Verified
                 && Lane::of(&entry.record) == lane
                 && !(self.running.values()).any(|job| job.account == entry.record.account)
         };
@@ -196,7 +240,9 @@ impl Scheduler {
         });
         for entry in ready.into_iter().take(lane.slots() - busy) {
             let (service, account) = (Arc::clone(&self.service), entry.record.account);
-            let task = self.jobs.spawn(job::run(service, account, entry.token));
+            let task =
+                self.jobs
+                    .spawn(job::run(service, account, entry.token, entry.group.clone()));
             let running = Running {
                 account,
                 lane,
@@ -240,6 +286,11 @@ impl Scheduler {
                 entry.failures = record.error.as_ref().map_or(0, |_| entry.failures + 1);
                 (entry.token, entry.error) = (Some(record.token), None);
                 entry.record = *record;
+                if entry.is_unverified() {
+                    entry.group = GroupCheck::Verified;
+                } else if matches!(entry.group, GroupCheck::Failed(_)) {
+                    entry.group = GroupCheck::Due;
+                }
                 retry_after.unwrap_or(match entry.failures {
                     0 => interval(&entry.record, self.service.now()),
                     failures => RETRY.delay(failures),

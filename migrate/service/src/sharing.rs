@@ -30,7 +30,30 @@ pub(crate) struct Sharing {
     pub with_anyone: bool,
 }
 
+/// Progress of the check that lets no member of a group switch before all have been verified.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum GroupCheck {
+    /// A cutover must stop after verifying the account.
+    Due,
+    /// The account waits for the others, without a job.
+    Verified,
+    /// The whole group is ready, or the account is in none.
+    Passed,
+    /// The cutover must be aborted for this reason.
+    Failed(String),
+}
+
 impl MigrationService {
+    /// Lists the accounts that may be in a group.
+    pub(crate) async fn linked_accounts(&self) -> Result<BTreeSet<AccountId>, StoreError> {
+        let mut linked = BTreeSet::new();
+        for (id, sharing) in self.table.all_sharing().await? {
+            linked.insert(id);
+            linked.extend(sharing.colleagues);
+        }
+        Ok(linked)
+    }
+
     /// Stores the shares that a pass has found.
     pub(crate) async fn record_sharing(
         &self,
@@ -55,7 +78,13 @@ impl MigrationService {
             return Ok(refusals);
         }
         let selected = self.by_id(users.to_vec()).await?;
-        let records = self.table.all().await?;
+        let mut records = self.table.all().await?;
+        // A selected account is a member even if its cutover is pending.
+        for record in &mut records {
+            if record.phase == Phase::Following && selected.contains_key(&record.account) {
+                record.request = None;
+            }
+        }
         let records = BTreeMap::from_iter(records.into_iter().map(|it| (it.account, it)));
         let exceptions = self.table.all_exceptions().await?;
         let mut links = link_accounts(&shares, &selected, &records);
@@ -171,10 +200,12 @@ fn group_objection(
     let mut left = Vec::new();
     for (id, user) in group {
         if !records.get(id).is_some_and(is_ready) {
+            let cause = records.get(id).and_then(Migration::problem);
+            let cause = cause.map(|why| format!(" ({why})")).unwrap_or_default();
             return Some(format!(
-                "accounts that share folders move together, and {user} is not ready; run `mailrook \
-                 migrate start {user}`, or detach an account with `mailrook migrate start ADDRESS \
-                 --accept sharing`"
+                "accounts that share folders move together, and {user} is not ready{cause}; run \
+                 `mailrook migrate start {user}`, or detach an account with `mailrook migrate start \
+                 ADDRESS --accept sharing`"
             ));
         }
         if !selected.contains_key(id) {

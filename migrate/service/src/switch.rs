@@ -23,6 +23,7 @@ use crate::{
     engine::Step,
     job::{Job, JobError, StepOutcome, objection},
     record::{Phase, Request},
+    sharing::GroupCheck,
 };
 
 /// Timeout for copying the last changes of a cutover: less than the 30 seconds that a login waits.
@@ -41,7 +42,15 @@ pub(crate) const SEPARATED: &str =
     "shared folders are missing or stale until these accounts are cut over too: ";
 
 impl Job {
-    pub async fn cut_over(&mut self, period: Duration, force: bool) -> Result<(), JobError> {
+    pub async fn cut_over(
+        &mut self,
+        period: Duration,
+        force: bool,
+        group: &GroupCheck,
+    ) -> Result<(), JobError> {
+        if !force && let GroupCheck::Failed(why) = group {
+            return self.abort("cutover", why).await;
+        }
         let account = self.account.id;
         let checked = self.service.table.sharing(account).await?;
         if let Some(why) = self.prepare(Step::Verify, force).await? {
@@ -49,6 +58,12 @@ impl Job {
         }
         if !force && let Some(why) = self.service.new_separation(account, &checked).await? {
             return self.abort("cutover", &why).await;
+        }
+        if !force && *group == GroupCheck::Due {
+            // The request stays. Waiting in the job would deadlock a group larger than the job limit.
+            return self
+                .save(|record| record.attempts = record.attempts.saturating_sub(1))
+                .await;
         }
         let at = self.service.now();
         let until = at.saturating_add(period);

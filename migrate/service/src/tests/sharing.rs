@@ -1,5 +1,7 @@
 //! Accounts that share folders are cut over together.
 
+use std::time::Duration;
+
 use mailrook_admin_api::{AdminRequest, MigrationAction, MigrationState};
 use mailrook_store_api::StoreError;
 use mailrook_types::{AccountId, Address};
@@ -75,6 +77,34 @@ async fn share_that_is_newer_than_the_last_pass_aborts_the_cutover() {
     assert!(refusal.contains("bob@example.org is not ready"));
     world.change(MigrationAction::Cancel).await;
     assert!(world.admin.table.all_sharing().await.unwrap().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_that_fails_its_verification_keeps_its_group_at_the_back_end() {
+    let world = World::new().await;
+    world.log_out();
+    let a = copied(&world, "a", &[], 0).await;
+    let b = copied(&world, "b", &[a], 0).await;
+    let unrelated = copied(&world, "public", &[], 0).await;
+    let lock_out = |record: Option<Migration>| {
+        let mut record = record.unwrap();
+        record.password = None;
+        Ok::<_, StoreError>(record)
+    };
+    let table = &world.admin.table;
+    table.update(b, lock_out).await.unwrap();
+    let users = ["a", "b", "public"].map(address).to_vec();
+    world
+        .send(AdminRequest::migration_change(users, CUTOVER, false))
+        .await;
+    let _node = world.start_node("first");
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    let record = table.get(a).await.unwrap().unwrap();
+    assert_eq!(record.phase, Phase::Following);
+    let why = record.aborted.unwrap();
+    assert!(why.contains("b@example.org is not ready ("), "{why}");
+    let record = table.get(unrelated).await.unwrap().unwrap();
+    assert!(record.phase.lives_here());
 }
 
 #[test]
