@@ -44,7 +44,7 @@ const FILE_BYTES_MAX: u64 = 256 << 20;
 /// Line number of a row that does not come from one file.
 const NO_LINE: usize = 0;
 
-const RESTRICTED: &str = "disabled, because Mailrook cannot restrict logins to allow_nets";
+const RESTRICTED: &str = "Mailrook cannot restrict logins to allow_nets";
 
 /// Arguments of `mailrook account import`.
 #[derive(Debug, Args)]
@@ -247,7 +247,7 @@ fn check_encoding(entry: &Entry, text: &Text) -> Result<(), String> {
     match entry {
         Entry::Account(account) => {
             if let Some(ImportedSecret::Plaintext(password)) = &account.password {
-                text.check_encoding(password.reveal(), "")?;
+                text.check_password(password.reveal())?;
             }
             text.check_encoding(account.backend_login.as_deref().unwrap_or_default(), "")?;
             text.check_encoding(&name, account.name.as_deref().unwrap_or_default())

@@ -241,6 +241,11 @@ impl<'a> Record<'a> {
         if self.table.options.dialect.is_some() {
             return Ok(());
         }
+        if values::is_rounded_number(self.get(Column::Password).unwrap_or_default()) {
+            let why = "the password looks like a number that a spreadsheet has rounded; if it is \
+                       right, specify --dialect csv";
+            return Err(why.to_owned());
+        }
         let is_missing = |column| {
             header
                 .index(column)

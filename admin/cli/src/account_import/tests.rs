@@ -126,11 +126,7 @@ fn a_spreadsheet_reads_the_same_however_it_is_saved() {
         sheet.chars().map(|c| u8::try_from(c).unwrap()).collect(),
         [0xff, 0xfe].into_iter().chain(utf16).collect(),
     ] {
-        let mut defaults = plaintext();
-        if bytes.contains(&0xfc) && !bytes.contains(&0) {
-            defaults.format.encoding = Some(encoding_rs::WINDOWS_1252);
-        }
-        let rows = file(&bytes, &defaults).unwrap().rows;
+        let rows = file(&bytes, &plaintext()).unwrap().rows;
         let names: Vec<_> = rows
             .iter()
             .filter_map(|row| report::name(&row.entry))
@@ -407,7 +403,8 @@ fn password_in_the_first_column_may_begin_with_a_hash_sign() {
 
 #[test]
 fn each_ambiguity_names_its_line_and_the_option_that_settles_it() {
-    let cases: [(&[u8], usize, &str); 16] = [
+    let cases: [(&[u8], usize, &str); 17] = [
+        (b"email,pw\na@a.test,1.23457E+11\n", 2, "--dialect csv"),
         (
             b"email,pw\na@a.test,ko\xe8ka\n",
             2,

@@ -3,6 +3,15 @@
 use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
+/// Letters that have the same byte in the Latin code pages Windows-1250, 1252, 1254 and 1257, and in
+/// ISO 8859-1, 2, 9, 13 and 15.
+const COMMON_LETTERS: &str = "ÄÉÓÖÜßäéóöü";
+
+/// Signs on which those Windows code pages agree. In DOS and Mac files, their bytes are letters.
+const COMMON_SIGNS: &str = "€§°µ";
+
+const NOT_UTF8: &str = "the text is not UTF-8; specify --encoding, such as windows-1252";
+
 /// Text with LF line ends.
 pub(crate) struct Text {
     pub(crate) content: String,
@@ -13,7 +22,7 @@ pub(crate) struct Text {
 }
 
 impl Text {
-    /// Fails if the `keys` (addresses, logins and passwords) depend on a guessed encoding, or the other
+    /// Fails if the `keys` (addresses and logins) depend on a guessed encoding, or the other
     /// values on a doubtful guess.
     pub(crate) fn check_encoding(&self, keys: &str, values: &str) -> Result<(), String> {
         // The detector knows neither DOS nor Mac code pages, whose letters become other signs.
@@ -25,7 +34,22 @@ impl Text {
         if !self.is_guessed || (keys.is_ascii() && runs.all(is_latin)) {
             return Ok(());
         }
-        Err("the text is not UTF-8; specify --encoding, such as windows-1252".to_owned())
+        Err(NOT_UTF8.to_owned())
+    }
+
+    /// Fails unless the Latin code pages that fit the file agree on the password.
+    pub(crate) fn check_password(&self, password: &str) -> Result<(), String> {
+        let is_letter = |c: char| COMMON_LETTERS.contains(c);
+        let is_agreed = |c: char| {
+            is_letter(c) || (COMMON_SIGNS.contains(c) && self.content.contains(is_letter))
+        };
+        let mut runs = password.split(|c: char| c.is_ascii());
+        if !self.is_guessed
+            || runs.all(|run| run.chars().count() <= 3 && run.chars().all(is_agreed))
+        {
+            return Ok(());
+        }
+        Err(NOT_UTF8.to_owned())
     }
 }
 
@@ -104,5 +128,16 @@ mod tests {
         };
         assert!(is_read(b"H\xe9l\xe8ne") && is_read(b"Lo\xefc"));
         assert!(!is_read(b"Dvo\xf8\xe1k"));
+    }
+
+    #[test]
+    fn password_needs_no_stated_encoding_if_the_code_pages_agree() {
+        let is_read = |password: &[u8]| {
+            let text = decode(password).unwrap();
+            text.check_password(&text.content).is_ok()
+        };
+        assert!(is_read(b"gr\xfcn") && is_read(b"Gr\xfc\xdfe5\x80"));
+        // Windows-1250, DOS and Mac.
+        assert!(!is_read(b"ko\xe8ka") && !is_read(b"gr\x81n") && !is_read(b"Fu\xa7"));
     }
 }

@@ -122,6 +122,17 @@ pub(crate) fn is_formula_error(cell: &str) -> bool {
     names.split(' ').any(|name| name == cell.trim())
 }
 
+/// True for a long number as a spreadsheet shortens it, such as `1.23457E+11`.
+pub(super) fn is_rounded_number(cell: &str) -> bool {
+    cell.trim()
+        .split_once("E+")
+        .is_some_and(|(digits, exponent)| {
+            digits.replace(',', ".").parse::<f64>().is_ok()
+                && exponent.len() == 2
+                && exponent.parse::<u8>().is_ok()
+        })
+}
+
 /// Parses a password field. `user` is the login name as it appears in the file.
 pub(super) fn password(
     field: &str,

@@ -67,7 +67,8 @@ fn parse(bytes: &[u8], options: &FormatOptions) -> Result<List, String> {
         let added = row.and_then(|account| {
             let login = account.login.as_deref().unwrap_or_default();
             let password = account.password.as_ref().map_or("", Secret::reveal);
-            text.check_encoding(&format!("{}{login}{password}", account.user), "")?;
+            text.check_encoding(&format!("{}{login}", account.user), "")?;
+            text.check_password(password)?;
             let at: usize =
                 *(positions.entry(account.user.to_lowercase())).or_insert(list.accounts.len());
             match list.accounts.get(at) {

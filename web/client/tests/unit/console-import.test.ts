@@ -77,8 +77,14 @@ test("a row that begins with # and has an address is imported or reported", () =
   ]);
 });
 
-test("a guessed encoding may affect only names", () => {
+test("a guessed encoding may affect only names, and passwords on which the code pages agree", () => {
   const check = (row: string) => checkGuessed(`email,password,name\n${row}\n`);
   assert.equal(check("a@a.test,secret,Hélène"), "");
+  assert.equal(check("a@a.test,grün5€,A"), "");
+  assert.match(check("a@a.test,Fu§,A"), /^Row 2/);
   for (const row of ["a@a.test,koèka,A", "è@a.test,secret,A", "a@è.test,secret,A"]) assert.match(check(row), /^Row 2/);
+});
+
+test("a password that a spreadsheet has rounded is not imported", () => {
+  assert.equal(firstAccount("email,password\na@a.test,1.23457E+11\n"), undefined);
 });

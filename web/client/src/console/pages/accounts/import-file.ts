@@ -114,9 +114,11 @@ export function readAccounts(content: string, passwords: "plaintext" | "hash"): 
 
 /** Names the first row whose address or password depends on a guessed encoding. */
 export function checkGuessed(content: string): string {
+  // The Latin code pages agree on these. The signs are letters in DOS and Mac files, which lack the other bytes.
+  const agreed = /[ÄÉÓÖÜßäéóöü]/.test(content) ? /[ÄÉÓÖÜßäéóöü€§°µ]/g : "";
   try {
     const dependsOnGuess = ({ address, account }: ImportRow) =>
-      /\P{ASCII}/u.test(JSON.stringify([address, account?.password]));
+      /\P{ASCII}/u.test(JSON.stringify([address]) + JSON.stringify([account?.password]).replace(agreed, ""));
     const found = readAccounts(content, "plaintext").rows.find(dependsOnGuess);
     return found ? `Row ${found.row} has an unknown encoding. Save the file as UTF-8.` : "";
   } catch (error) {
@@ -140,6 +142,7 @@ function checkRow({ titles, columns, delimiter }: Header, cells: string[]): void
   if (hidesRows(cells, delimiter, at("address")) || password.includes("\n"))
     throw doubt("a double quote seems to hide other rows");
   if (NULL.test(password) || FORMULA_ERROR.test(password)) throw doubt("the password may stand for a missing value");
+  if (/^\d([.,]\d+)?E\+\d\d$/.test(password)) throw doubt("the password looks like a rounded number");
   for (const [other, heading] of titles.map(headingOf).entries()) {
     const value = cells[other]?.trim().toLowerCase();
     for (const [column, chosen] of columns) {
