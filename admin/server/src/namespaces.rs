@@ -1,7 +1,7 @@
 //! Handlers for namespace requests.
 
 use mailrook_admin_api::{
-    AdminReply, NamespaceInfo, NamespaceReply, NamespaceRequest, ScriptOwner,
+    AdminReply, Finding, NamespaceInfo, NamespaceReply, NamespaceRequest, ScriptOwner, Severity,
 };
 use mailrook_store_api::{
     guest_access::{RESERVED_NAME_TEXT, is_reserved_name},
@@ -45,8 +45,8 @@ impl RequestHandler {
         Ok(AdminReply::Namespace { namespace_reply })
     }
 
-    /// Refuses a name for a new mailbox that the account's IMAP clients could not use.
-    pub(crate) async fn check_new_mailbox(
+    /// Refuses a parent for new mailboxes that the account's IMAP clients could not use.
+    pub(crate) async fn check_new_parent(
         &self,
         account: AccountId,
         name: &MailboxName,
@@ -57,8 +57,33 @@ impl RequestHandler {
         let (cache, owner) = (NamespaceCache::default(), PolicySubject::Account(account));
         let layout = cache.layout(&*self.directory, &owner).await?;
         layout
-            .map_or(Ok(()), |layout| layout.check_new_name(name))
+            .map_or(Ok(()), |layout| layout.check_new_parent(name))
             .map_err(AdminError::Invalid)
+    }
+
+    /// Warns of the scripts that may have filed into a public folder in release 0.3.0, and no longer do.
+    pub(crate) async fn examine_script_names(&self) -> Result<Vec<Finding>, AdminError> {
+        let mut findings = Vec::new();
+        if !self.mailstore.has_feature(Feature::Namespaces).await? {
+            return Ok(findings);
+        }
+        for (owner, name) in self.sieve.unpinned_names().await? {
+            let owner = match owner {
+                PolicySubject::Account(id) => match self.directory.account_by_id(id).await? {
+                    Some(record) => record.address.to_string(),
+                    None => continue,
+                },
+                PolicySubject::Domain(domain) => domain.to_string(),
+                PolicySubject::Site | PolicySubject::Alias(_) => "the site".to_owned(),
+            };
+            let text =
+                format!("In a Sieve script of {owner}, {name:?} no longer means a public folder.");
+            let advice = "Write \"Other Users/OWNER/Public Folders/NAME\" for the public folder, or \
+                          add the personal prefix.";
+            findings
+                .push(Finding::new(Severity::Warning, "sieve", &owner, text).with_advice(advice));
+        }
+        Ok(findings)
     }
 
     async fn namespace_scope(&self, scope: ScriptOwner) -> Result<PolicySubject, AdminError> {

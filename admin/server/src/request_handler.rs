@@ -272,6 +272,7 @@ impl RequestHandler {
         crate::request_checks::check_request(&request).map_err(AdminError::Invalid)?;
         Box::pin(self.check_not_synced(&request)).await?;
         Box::pin(self.keep_site_domain(&request)).await?;
+        Box::pin(self.bind_names_before(&request)).await?;
         match request {
             AdminRequest::DomainAdd {
                 domain,

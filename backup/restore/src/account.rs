@@ -73,7 +73,7 @@ impl AccountRestore<'_> {
         let destination = self.destination(&record, into)?;
         if let Some(folder) = self.into_folder {
             self.server
-                .check_new_mailbox(destination.as_ref().unwrap_or(&record.address), folder)?;
+                .check_new_parent(destination.as_ref().unwrap_or(&record.address), folder)?;
         }
         let mut report = self.run(&record, destination.as_ref())?;
         if into.is_none() {

@@ -62,8 +62,8 @@ impl AdminConnection {
         Ok(*self.reports_damage.get_or_init(|| has_damage))
     }
 
-    /// Refuses a name for a new mailbox of `user` that IMAP clients could not use.
-    pub(super) fn check_new_mailbox(
+    /// Refuses a parent for new mailboxes of `user` that IMAP clients could not use.
+    pub(super) fn check_new_parent(
         &self,
         user: &Address,
         name: &MailboxName,
@@ -85,7 +85,7 @@ impl AdminConnection {
             return Ok(());
         };
         let checked =
-            parse_namespace_layout(setting).and_then(|layout| layout.check_new_name(name));
+            parse_namespace_layout(setting).and_then(|layout| layout.check_new_parent(name));
         checked.map_err(|why| RestoreError::Refused(format!("cannot restore into {name}: {why}")))
     }
 

@@ -41,10 +41,14 @@ impl Attempt<'_> {
         let Some(view) = view else {
             return Ok(Some(name.to_owned()));
         };
-        let names = if view.layout.has_shared_prefix(name)
+        let is_bare = view.is_bare_public(name);
+        let names = if (is_bare || view.layout.has_shared_prefix(name))
             && Box::pin(self.means_shared(name, chain, index)).await?
         {
-            let internal = view.script_to_internal(name);
+            let internal = match is_bare {
+                true => view.to_internal(name),
+                false => view.script_to_internal(name),
+            };
             let Some(Ok(internal)) = internal.map(|it| MailboxName::parse(&it)) else {
                 return Ok(None);
             };
@@ -68,8 +72,7 @@ impl Attempt<'_> {
         Ok(Some(existing.map_or(last, |at| &others[at]).to_string()))
     }
 
-    /// True if a name with a shared prefix meant a shared mailbox when its script was saved, and no
-    /// personal mailbox has it.
+    /// True if a name meant a shared mailbox when its script was saved, and no personal mailbox has it.
     async fn means_shared(
         &self,
         name: &str,
@@ -80,10 +83,19 @@ impl Attempt<'_> {
         let (directory, account) = (&*dependencies.directory, self.copy.account);
         let recipient = PolicySubject::Account(account);
         for owner in self.script_owners(chain, index) {
-            let names = match namespaces.recorded_names(directory, &owner).await? {
+            let mut names = match namespaces.recorded_names(directory, &owner).await? {
                 Some(names) if owner == recipient || !names.names.is_empty() => names,
                 _ => namespaces.inherited_names(directory, &recipient).await?,
             };
+            if names.has_bare_public && owner == recipient {
+                // The sweep after the upgrade has not reached this account yet.
+                let pinned = dependencies.store.record_earlier_names(owner.clone()).await;
+                pinned.map_err(|error| StoreError::Unavailable(error.to_string()))?;
+                names = namespaces
+                    .recorded_names(directory, &owner)
+                    .await?
+                    .unwrap_or(names);
+            }
             if !names.is_shared(name) {
                 continue;
             }

@@ -19,6 +19,7 @@
 //! *Architecture Invariant:* this crate knows no protocol and runs no script. It reaches the store
 //! only through the traits of `store/api`.
 
+mod bare_names;
 mod bindings;
 mod blocked_senders;
 mod error;

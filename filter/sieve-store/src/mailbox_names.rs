@@ -45,7 +45,7 @@ impl SieveStore {
         let directory = &*self.directory;
         let layout = self.namespaces.layout(directory, &owner).await?;
         let recorded = self.namespaces.recorded_names(directory, &owner).await?;
-        let before = match &recorded {
+        let mut before = match &recorded {
             Some(recorded) => recorded.clone(),
             None => self.namespaces.inherited_names(directory, &owner).await?,
         };
@@ -66,7 +66,17 @@ impl SieveStore {
                 .unwrap_or_default();
             personal.extend(list.mailboxes.into_iter().map(|own| String::from(own.name)));
         }
+        // Even an empty record must then be stored, so that no later public folder is pinned.
+        let mut needs_record = false;
+        if let PolicySubject::Account(account) = &owner
+            && before.has_bare_public
+            && !(old.is_empty() && new.is_empty())
+        {
+            Box::pin(self.pin_bare_names(*account, &old, &personal, &mut before)).await?;
+            needs_record = true;
+        }
         let (mut after, mut warnings) = (ScriptNames::default(), Vec::new());
+        after.unpinned = &before.unpinned & &old;
         for name in old.union(&new) {
             let has_prefix = layout.as_ref().is_some_and(|it| it.has_shared_prefix(name));
             let was_shared = before.is_shared(name);
@@ -100,7 +110,7 @@ impl SieveStore {
         let is_earlier = text.is_empty() && recorded.is_none();
         let is_inherited =
             is_earlier && after.owners.is_empty() && after.names.values().all(|it| *it);
-        if !is_inherited && after != recorded.unwrap_or_default() {
+        if needs_record || (!is_inherited && after != recorded.unwrap_or_default()) {
             let mut put = policies::put(PolicyKey::of(PolicyKind::SCRIPT_NAMES, owner), &after);
             put.version_before = is_earlier.then_some(0);
             let outcome = policies::change(directory, vec![put]).await?;
@@ -142,7 +152,7 @@ impl SieveStore {
         Ok(owners)
     }
 
-    async fn texts_of(&self, owner: &PolicySubject) -> Result<Vec<Vec<u8>>, SieveError> {
+    pub(crate) async fn texts_of(&self, owner: &PolicySubject) -> Result<Vec<Vec<u8>>, SieveError> {
         let domain = match owner {
             PolicySubject::Account(account) => {
                 let snapshot = self.snapshot(*account, ScriptSelection::All).await?;

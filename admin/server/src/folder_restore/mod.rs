@@ -113,7 +113,7 @@ impl RequestHandler {
             dry_run,
         };
         if let Some(name) = &task.into_folder {
-            self.check_new_mailbox(record.id, name).await?;
+            self.check_new_parent(record.id, name).await?;
         }
         let job = FolderRestoreJob {
             id: format!("{:016x}", getrandom::u64().map_err(internal)?),

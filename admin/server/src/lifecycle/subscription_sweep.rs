@@ -2,12 +2,13 @@
 
 use std::{collections::HashSet, time::Duration};
 
+use mailrook_admin_api::{AdminRequest, LifecycleRequest};
 use mailrook_store_api::{
     meta::PolicySubject,
     shared_state::{Codec, Setting},
     subscriptions::SharedSubscriptions,
 };
-use mailrook_types::AccountId;
+use mailrook_types::{AccountId, Feature};
 
 use super::forwardings::READ_TIMEOUT;
 use crate::{
@@ -55,6 +56,30 @@ impl RequestHandler {
             IS_DONE.put(&*self.directory, Some(&true)).await?;
         }
         failure.map_or(Ok(()), Err)
+    }
+
+    /// Sweeps before a request that takes an account's address away, while release 0.3.0 may still
+    /// have stored names since the last sweep, and before the upgrade that ends this.
+    pub(crate) async fn bind_names_before(&self, request: &AdminRequest) -> Result<(), AdminError> {
+        let needs_sweep = matches!(
+            request,
+            AdminRequest::ClusterUpgrade
+                | AdminRequest::AccountRename { .. }
+                | AdminRequest::AccountRemove { .. }
+                | AdminRequest::Lifecycle(
+                    LifecycleRequest::AccountRename { .. } | LifecycleRequest::DomainRename { .. }
+                )
+        );
+        if needs_sweep
+            && !self
+                .mailstore
+                .has_feature(Feature::AccountReplacement)
+                .await?
+        {
+            // An unrelated shard that is down must not prevent the request.
+            let _ = tokio::time::timeout(READ_TIMEOUT, self.bind_subscriptions()).await;
+        }
+        Ok(())
     }
 
     pub(crate) fn shared_subscriptions(&self, user: AccountId) -> SharedSubscriptions<'_> {

@@ -1,9 +1,14 @@
 //! Administration of IMAP namespaces.
 
-use mailrook_store_api::{meta::PolicySubject, namespaces::NamespaceCache};
-use mailrook_types::Domain;
+use mailrook_store_api::{
+    MailstoreCalls, meta::PolicySubject, namespaces::NamespaceCache, shard::account_operation,
+};
+use mailrook_types::{AccountId, Domain, MailboxName};
 
-use super::*;
+use super::{
+    lifecycle::{done, server_with_users},
+    *,
+};
 
 #[tokio::test]
 async fn namespaces_are_validated_and_replaced_as_a_whole() {
@@ -65,4 +70,20 @@ async fn existing_scripts_do_not_inherit_a_new_prefix() {
         .inherited_names(&*server.handler.directory, &scope)
         .await;
     assert!(!names.unwrap().is_shared("Shared/bob"));
+}
+
+#[tokio::test]
+async fn earlier_subscription_follows_a_rename_that_precedes_the_sweep() {
+    let server = server_with_users().await;
+    server.twin.set_level(14);
+    let inbox = |of: &str| MailboxName::parse(&format!("Other Users/{of}@a.test/INBOX")).unwrap();
+    let (store, bob) = (&*server.handler.mailstore, AccountId(2));
+    let mut sequence = store.open_operation_sequence().await.unwrap();
+    let subscribe = account_operation::subscribe(inbox("ann"), true);
+    let written = store.write_account(&mut sequence, bob, subscribe).await;
+    written.unwrap().unwrap();
+    let rename = json!({"command": "account-rename", "from": "ann@a.test", "to": "anna@a.test"});
+    done(&server, rename).await;
+    let names = server.handler.shared_subscriptions(bob).list(None).await;
+    assert!(names.unwrap().contains(&inbox("anna")));
 }

@@ -340,3 +340,25 @@ async fn earlier_script_stays_personal_and_is_told_the_public_name() {
         assert!(notice.contains("b@example.test/Public"), "{notice}");
     }
 }
+
+#[tokio::test]
+async fn earlier_script_keeps_its_public_folder_or_is_listed() {
+    for (tag, is_earlier, public, listed) in
+        [("", true, 1, 0), (":create", true, 0, 1), ("", false, 0, 0)]
+    {
+        let (rig, script) = (Rig::new().await, format!(r#"fileinto {tag} "News";"#));
+        if is_earlier {
+            rig.script(A, &script).await;
+        }
+        rig.publish("", true).await;
+        if !is_earlier {
+            rig.script(A, &script).await;
+        }
+        rig.deliver(&rig.node(), &mail(1)).await;
+        assert_eq!(rig.queued().await.len(), public, "{script}");
+        assert_eq!(rig.store.unpinned_names().await.unwrap().len(), listed);
+        let site = br#"require "fileinto"; fileinto "News";"#;
+        rig.store.put_shared(None, "before", site).await.unwrap();
+        assert_eq!(rig.store.unpinned_names().await.unwrap().len(), listed + 1);
+    }
+}

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use mailrook_migrate_formats::{Label, Levels, Problem, Source};
 use mailrook_migrate_mailbox::{
     FolderList, ForeignFolder, MappedFolder, NameEncoding, NamespaceLayout, map_folders,
+    parse_shared_name,
 };
 use mailrook_types::{MailboxName, SpecialUse};
 
@@ -69,7 +70,7 @@ impl Names {
             let root = known.get(&Levels::new()).filter(|_| is_inbox);
             match known.get(levels).or(root) {
                 Some(target) => target.name.clone(),
-                None => self.map_one(levels).name,
+                None => shared_name(levels).unwrap_or_else(|| self.map_one(levels).name),
             }
         };
         Some(source.subscriptions.as_ref()?.iter().map(map).collect())
@@ -126,6 +127,33 @@ impl Names {
         ForeignFolder {
             levels: parent.chain(levels.iter().cloned()).collect(),
             special_use: None,
+        }
+    }
+}
+
+/// Returns the name of another user's folder, which the import neither creates nor renames.
+fn shared_name(levels: &Levels) -> Option<MailboxName> {
+    let name = String::from_utf8(levels.join(&b'/')).ok()?;
+    parse_shared_name(&name)?;
+    MailboxName::parse(&name).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn subscription_to_a_shared_folder_keeps_its_name() {
+        let shared = "Other Users/ann@a.test/INBOX";
+        let levels = shared.split('/').map(|level| level.as_bytes().to_vec());
+        let source = Source {
+            subscriptions: Some(vec![levels.collect()]),
+            ..Source::default()
+        };
+        for into in [None, MailboxName::parse("Old").ok()] {
+            let names = Names::new(into, None, &FolderList::default());
+            let mapped = names.map_subscriptions(&source, &[]).unwrap();
+            assert_eq!(mapped[0].as_str(), shared);
         }
     }
 }

@@ -4,7 +4,7 @@
 //! when a script is saved. A name without a record is personal. The scripts of release 0.3.0 have no
 //! records, and inherit the prefixes of the layouts that it left.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use mailrook_meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject};
 use mailrook_types::{AccountId, Timestamp};
@@ -27,6 +27,12 @@ pub struct ScriptNames {
     /// Account of each name that contains an owner's address, with its creation time.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub owners: BTreeMap<String, (AccountId, Timestamp)>,
+    /// True in inherited names if release 0.3.0 took names without a prefix for public folders.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_bare_public: bool,
+    /// Such names that may have reached a public folder, and are personal now.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unpinned: BTreeSet<String>,
 }
 
 impl Policy for ScriptNames {
@@ -98,6 +104,7 @@ impl NamespaceCache {
                 for prefix in layout.shared_prefixes() {
                     inherited.names.insert(format!("{prefix}{VARIABLE}"), true);
                 }
+                inherited.has_bare_public = layout.public.as_deref() == Some("");
                 break;
             }
         }

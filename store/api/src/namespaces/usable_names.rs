@@ -25,6 +25,15 @@ impl NamespaceLayout {
         }
     }
 
+    /// Checks the internal name of a mailbox below which others are to be created.
+    ///
+    /// # Errors
+    /// IMAP clients could not use the names of the children.
+    pub fn check_new_parent(&self, name: &MailboxName) -> Result<(), String> {
+        let child = MailboxName::parse(&format!("{name}/_")).ok();
+        self.check_new_name(child.as_ref().unwrap_or(name))
+    }
+
     /// Returns the nearest name that a new mailbox may have, or `name` if that would be too long.
     pub fn usable_name(&self, name: &MailboxName) -> MailboxName {
         let below_inbox = self.strip_inbox(name.as_str());

@@ -103,6 +103,15 @@ impl NamespaceView {
             .max_by_key(|prefix| prefix.len())
     }
 
+    /// True if a client name is in a public namespace with an empty prefix.
+    pub fn is_bare_public(&self, name: &str) -> bool {
+        self.public_prefix() == Some("")
+            && !name.eq_ignore_ascii_case(INBOX)
+            // Recorded prefixes match in any case.
+            && !name.to_ascii_lowercase().starts_with(&self.layout.other_users.to_ascii_lowercase())
+            && self.prefix_of(&self.layout.capitalize_inbox(name)) == Some("")
+    }
+
     /// Returns the prefix of the public folders, if an account holds them.
     pub fn public_prefix(&self) -> Option<&str> {
         self.public_owner
@@ -264,6 +273,19 @@ mod tests {
         assert_eq!(view.script_to_internal("a.b").as_deref(), Some("a/b"));
         for internal in ["Junk", "a/b", "Other Users/bob@x.test/a"] {
             assert_eq!(view.script_to_internal(internal), None);
+        }
+    }
+
+    #[test]
+    fn inbox_is_no_parent_if_it_is_the_personal_prefix() {
+        for (personal, parent, is_usable) in [
+            ("INBOX.", "INBOX", false),
+            ("INBOX.", "Old", true),
+            ("", "INBOX", true),
+        ] {
+            let layout = view('.', [personal, "Shared.", "Public."]).layout;
+            let checked = layout.check_new_parent(&MailboxName::parse(parent).unwrap());
+            assert_eq!(checked.is_ok(), is_usable, "{parent}");
         }
     }
 }
