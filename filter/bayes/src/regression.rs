@@ -19,11 +19,12 @@ use mailrook_types::AccountId;
 
 use crate::samples::{Sample, SampleSet};
 
-/// FTRL's α. Like β and the passes, it was chosen on mail of 2025; see `docs/design/filtering.md`.
+/// FTRL's α. Like the passes, it was chosen on mail of 2025; see `docs/design/filtering.md`.
 const LEARNING_RATE: f32 = 2.0;
 
-/// FTRL's β.
-const SMOOTHING: f32 = 0.3;
+/// FTRL's β, about the size of one feature. A larger one keeps rare tokens from gaining weight, and
+/// leaves the verdict to common words that newsletters share with spam.
+const SMOOTHING: f32 = 0.1;
 
 /// Passes over the samples. Stopping early keeps wrong labels from being memorised.
 const PASSES: usize = 3;
@@ -37,7 +38,10 @@ const CROSS_CHECKS_MAX: usize = 3;
 /// Calibrated log odds from which a message is spam: ln 4, a probability of 0.8.
 const SPAM_LOG_ODDS: f32 = 2.0 * std::f32::consts::LN_2;
 
-/// Raw log odds from which the smallest model finds spam.
+/// Raw log odds from which a small model with equal classes finds spam.
+const THRESHOLD_BASE: f32 = 1.2;
+
+/// Lowest threshold, however much ham there is.
 const THRESHOLD_MIN: f32 = 0.8;
 
 /// Number of spam samples from which the threshold rises, because the weights grow with training.
@@ -47,8 +51,8 @@ const THRESHOLD_SAMPLES: f32 = 50.0;
 const THRESHOLD_PER_SIZE: f32 = 0.24;
 
 /// Rise of the threshold with the logarithm of spam per ham, if spam is the larger class: it has
-/// then claimed many ordinary words. If ham is larger, the threshold falls by a quarter of this.
-const THRESHOLD_PER_IMBALANCE: f32 = 0.6;
+/// then claimed many ordinary words. If ham is larger, the threshold falls by a third of this.
+const THRESHOLD_PER_IMBALANCE: f32 = 0.8;
 
 /// Contradicted labels of one class that may be mistakes or taste. A user with more, who is
 /// contradicted on over a third of that class, is left out.
@@ -170,7 +174,7 @@ impl Regression {
         for (examples, sign) in [(spam, -1.0), (ham, 1.0)] {
             let mut contradicted = examples.to_vec();
             contradicted
-                .retain(|one| by_others(one).is_some_and(|odds| sign * odds > THRESHOLD_MIN));
+                .retain(|one| by_others(one).is_some_and(|odds| sign * odds > THRESHOLD_BASE));
             let totals = count_by_user(examples);
             for (user, count) in count_by_user(&contradicted) {
                 if count > CONTRADICTIONS_MAX.max(totals[&user] / 3) {
@@ -237,8 +241,8 @@ fn logarithm(value: f32) -> f32 {
 fn threshold(spam: usize, ham: usize) -> f32 {
     let size = logarithm(spam as f32 / THRESHOLD_SAMPLES).max(0.0);
     let imbalance = logarithm(spam as f32 / ham as f32);
-    let rise = THRESHOLD_PER_SIZE * size + THRESHOLD_PER_IMBALANCE * imbalance.max(imbalance / 4.0);
-    THRESHOLD_MIN + rise.max(0.0)
+    let rise = THRESHOLD_PER_SIZE * size + THRESHOLD_PER_IMBALANCE * imbalance.max(imbalance / 3.0);
+    (THRESHOLD_BASE + rise).max(THRESHOLD_MIN)
 }
 
 /// Returns the smoothed IDF of each of `tokens` tokens, and that of an unknown token.
