@@ -215,7 +215,7 @@ async fn constant_training_does_not_cause_a_fit_per_message() {
     }
     assert!((1..=5).contains(&waits), "{waits}");
     // The paused clock stands still until the background fit has ended.
-    tokio::time::sleep(crate::REFRESH_INTERVAL).await;
+    tokio::time::sleep(REFRESH_INTERVAL).await;
     copy.edit_samples(|_| {});
     copy.fit_if_due(deadline()).await;
     assert!(!copy.fitting.is_outdated());

@@ -173,8 +173,7 @@ async fn subscriptions_follow_a_renamed_domain() {
         C2: b1 SUBSCRIBE Public.News
         S2: b1 OK ...";
     play(&mut [&mut owner, &mut bob], script).await;
-    let [from, to] =
-        ["example.test", "new.test"].map(|name| mailrook_types::Domain::parse(name).unwrap());
+    let [from, to] = ["example.test", "new.test"].map(|name| Domain::parse(name).unwrap());
     let reply = rig
         .twin
         .command(MetaCommand::RenameDomain { from, to })
