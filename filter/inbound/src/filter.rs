@@ -53,7 +53,7 @@ pub(crate) struct FilterState {
     pub(crate) greylist: Greylist,
     pub(crate) colleagues: Arc<Colleagues>,
     pub(crate) reputation: Arc<ReputationStore>,
-    pub(crate) histories: HistoryCache,
+    pub(crate) histories: Arc<HistoryCache>,
     pub(crate) contacts: ContactIndex,
     correspondents: Arc<CorrespondentRecorder>,
     pub(crate) classifier: Arc<JunkClassifier>,
@@ -92,12 +92,13 @@ impl SpamFilter {
         } = services;
         let host = DnsName::parse(hostname.as_str())?;
         let dns = Arc::new(MonitoredResolver::new(dns));
+        let histories = Arc::new(HistoryCache::new(Arc::clone(&shared)));
         Ok(SpamFilter(Arc::new(FilterState {
             authenticator: MessageAuthenticator::new(Arc::clone(&dns) as _, host),
             greylist: Greylist::new(Arc::clone(&shared), settings.clone()),
-            histories: HistoryCache::new(Arc::clone(&shared)),
+            histories: Arc::clone(&histories),
             contacts: ContactIndex::new(mailstore),
-            correspondents: CorrespondentRecorder::new(Arc::clone(&shared)),
+            correspondents: CorrespondentRecorder::new(Arc::clone(&shared), histories),
             colleagues: Colleagues::new(directory),
             reputation: ReputationStore::new(shared),
             dns,

@@ -9,10 +9,17 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::{author::address_key, history::SenderHistory, store::edit_history};
+use super::{
+    author::address_key,
+    history::SenderHistory,
+    store::{HistoryCache, edit_history},
+};
 
 /// Maximum unwritten addresses per account. Further ones are not recorded.
 const PENDING_MAX: usize = 500;
+
+/// Minimum time between an account's batches.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
 
 const ATTEMPTS_MAX: usize = 3;
 
@@ -21,14 +28,22 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Writer of correspondents.
 pub(crate) struct CorrespondentRecorder {
     tables: Arc<dyn SharedTables>,
+    histories: Arc<HistoryCache>,
     /// Unwritten addresses. An account has an entry for as long as its task runs.
     pending: Mutex<HashMap<AccountId, Vec<u64>>>,
 }
 
 impl CorrespondentRecorder {
-    pub(crate) fn new(tables: Arc<dyn SharedTables>) -> Arc<CorrespondentRecorder> {
+    pub(crate) fn new(
+        tables: Arc<dyn SharedTables>,
+        histories: Arc<HistoryCache>,
+    ) -> Arc<CorrespondentRecorder> {
         let pending = Mutex::default();
-        Arc::new(CorrespondentRecorder { tables, pending })
+        Arc::new(CorrespondentRecorder {
+            tables,
+            histories,
+            pending,
+        })
     }
 
     pub(crate) fn record(self: &Arc<Self>, account: AccountId, addresses: &[Address]) {
@@ -64,12 +79,18 @@ impl CorrespondentRecorder {
     }
 
     async fn write(&self, account: AccountId, keys: &[u64]) {
+        // The cache checks the revision, so it knows of a report at another node.
+        if let Ok(Some(history)) = self.histories.read(account).await
+            && history.has_recorded(keys, Timestamp::now())
+        {
+            return sleep(PAUSE_MIN).await;
+        }
         for _ in 0..ATTEMPTS_MAX {
             let add =
                 |history: &mut SenderHistory| history.add_correspondents(keys, Timestamp::now());
             match edit_history(&*self.tables, account, add).await {
                 // A pause in proportion to the row's size bounds what a bulk sender adds to the log.
-                Ok(count) => return sleep(Duration::from_millis(50 + count as u64)).await,
+                Ok(count) => return sleep(PAUSE_MIN + Duration::from_millis(count as u64)).await,
                 Err(error) => warn!(%account, %error, "cannot record correspondents"),
             }
             sleep(RETRY_DELAY).await;

@@ -126,6 +126,13 @@ impl SenderHistory {
         }
     }
 
+    /// True if writing to these addresses again would change nothing.
+    pub(super) fn has_recorded(&self, addresses: &[u64], now: Timestamp) -> bool {
+        let is_fresh = |at: &i64| now.saturating_since(Timestamp(*at)) <= CORRESPONDENT_REFRESH;
+        let is_known = |address: &u64| self.correspondents.get(address).is_some_and(is_fresh);
+        addresses.iter().all(is_known) && !self.verdicts.iter().any(|it| it.yields_to(addresses))
+    }
+
     /// Records that the user wrote to these addresses, and returns the number of correspondents.
     pub(super) fn add_correspondents(&mut self, addresses: &[u64], now: Timestamp) -> usize {
         for address in addresses {
@@ -134,9 +141,7 @@ impl SenderHistory {
                 *written = now.0;
             }
             for verdict in &mut self.verdicts {
-                // Writing to the victim of a forgery does not excuse the forger.
-                verdict.is_superseded |=
-                    verdict.sender == Some(*address) && verdict.proof == AuthorProof::Passed;
+                verdict.is_superseded |= verdict.yields_to(&[*address]);
             }
         }
         if self.correspondents.len() > CORRESPONDENTS_MAX {
@@ -170,6 +175,14 @@ impl SenderHistory {
 impl StoredVerdict {
     fn is_about(&self, author: &AuthorKeys) -> bool {
         self.sender.is_some() && (self.sender == author.person || self.sender == author.address)
+    }
+
+    /// True if mail to these addresses supersedes the verdict. Writing to the victim of a forgery
+    /// does not excuse the forger.
+    fn yields_to(&self, addresses: &[u64]) -> bool {
+        !self.is_superseded
+            && self.proof == AuthorProof::Passed
+            && self.sender.is_some_and(|key| addresses.contains(&key))
     }
 
     /// True if this is a report, and a similar text has an innocent explanation.
@@ -226,6 +239,19 @@ mod tests {
                 domain: Some(8),
                 counters: Vec::new(),
             })),
+        }
+    }
+
+    #[test]
+    fn correspondent_needs_a_write_only_if_new_stale_or_reported() {
+        let (mut history, now) = (SenderHistory::default(), Timestamp(1));
+        for _ in 0..2 {
+            assert!(!history.has_recorded(&[7], now));
+            history.add_correspondents(&[7], now);
+            assert!(history.has_recorded(&[7], now));
+            assert!(!history.has_recorded(&[7, 8], now));
+            assert!(!history.has_recorded(&[7], now.saturating_add(CORRESPONDENT_REFRESH * 2)));
+            history.set_verdict(7, Some(verdict(7, true)));
         }
     }
 

@@ -71,7 +71,10 @@ impl HistoryCache {
         all
     }
 
-    async fn read(&self, account: AccountId) -> Result<Option<Arc<SenderHistory>>, StoreError> {
+    pub(super) async fn read(
+        &self,
+        account: AccountId,
+    ) -> Result<Option<Arc<SenderHistory>>, StoreError> {
         let Some(revision) = REVISIONS.get(&*self.tables, &key(account, b'r')).await? else {
             return Ok(None);
         };

@@ -271,6 +271,8 @@ async fn only_personal_mail_makes_a_correspondent() {
     site.arrives("Junk", ODD, SENDER, "three").await;
     site.label(&answer, Some(Junk)).await;
     site.arrives("Junk", GOOD, SENDER, "four").await;
+    site.write("Subject: sorry").await;
+    site.arrives("INBOX", GOOD, SENDER, "five").await;
 }
 
 #[tokio::test]
