@@ -220,9 +220,9 @@ impl EvaluationBuilder<'_> {
                 self.fail(place, recipient, status, Some(self.waited));
             }
             DeliveryResult::Deferred(status) => {
-                self.report
-                    .deferred
-                    .push((place, status_text_for_store(&status.to_string())));
+                let text = status_past_expiry(recipient, outcome)
+                    .unwrap_or_else(|| status_text_for_store(&status.to_string()));
+                self.report.deferred.push((place, text));
                 let after = delay_report_after(self.settings, notify);
                 if !self.delay_dsn_sent && after.is_some_and(|after| self.waited >= after) {
                     self.report.delay_dsn_sent = true;
@@ -240,7 +240,13 @@ impl EvaluationBuilder<'_> {
         tried_for: Option<Duration>,
     ) {
         let action = failure_action(self.envelope, recipient, self.last_resort);
-        let entry = (place, status_text_for_store(&status.to_string()));
+        let entry = match &recipient.last_diagnostic {
+            // This status keeps the next attempt local.
+            Some(last) if action == FailureAction::Retry && awaits_postmaster(recipient) => {
+                (place, last.clone())
+            }
+            _ => (place, status_text_for_store(&status.to_string())),
+        };
         let line = DsnRecipient {
             recipient: recipient.clone(),
             action: DsnAction::Failed,

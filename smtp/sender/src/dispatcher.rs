@@ -39,7 +39,7 @@ const MESSAGES_BEFORE_YIELD: usize = 20;
 struct Destination {
     domain: Domain,
     route: Option<Arc<OutboundRoute>>,
-    /// True for jobs that name local accounts by ID, which must never take a remote connection.
+    /// True for jobs with a local target, which must never take a remote connection.
     is_local: bool,
 }
 

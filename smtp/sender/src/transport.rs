@@ -8,6 +8,7 @@ use mailrook_types::{Domain, ShardId};
 
 use crate::{
     AttemptResults, DeliveryDiagnostic, JobLease, OutboundRoute, Provider, QueuedBodyReader,
+    awaits_postmaster,
 };
 
 /// Transport that opens connections to destinations: remote hosts or local mailboxes.
@@ -74,9 +75,12 @@ pub enum UnreachableDestination {
     Permanent(DeliveryDiagnostic),
 }
 
-/// True if the job names a local account by ID, which makes it local whatever its destination.
+/// True if the job names a local account by ID or awaits a postmaster, which makes it local
+/// whatever its destination. A removed domain's next host must not get the site's mail.
 pub(crate) fn has_local_target(job: &ClaimedDeliveryJob) -> bool {
-    job.recipients.iter().any(|(_, to)| to.target.is_some())
+    job.recipients
+        .iter()
+        .any(|(_, to)| to.target.is_some() || awaits_postmaster(to))
 }
 
 /// Job that is being delivered.

@@ -180,6 +180,18 @@ fn assert_undeliverable(jobs: &[DeliveryJobInfo], to: &str) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn mail_that_awaits_a_postmaster_stays_here_after_its_domain_is_removed() {
+    let (site, to) = (Site::new().await, "postmaster@removed.test");
+    let mut mail = site.mail(SENDER, &[to]);
+    mail.envelope.reverse_path = ReversePath::Null;
+    let vacancy = crate::vacant_postmaster::vacancy(&address(to));
+    mail.jobs[0].recipients[0].last_diagnostic = Some(vacancy.to_string());
+    site.enqueue(mail).await;
+    assert_undeliverable(&site.run().await, to);
+    assert!(site.rig.remotes.delivered().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn failed_forward_reaches_its_owner_once_with_a_notice_per_job() {
     for (has_copy, expected) in [(false, 3), (true, 2)] {
         let site = Site::new().await;
