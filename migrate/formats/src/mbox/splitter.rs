@@ -311,7 +311,9 @@ impl<R: Read> Iterator for Splitter<R> {
         }
         self.survey.messages += 1;
         self.survey.lacks_length |= declared.is_none();
-        self.survey.ends_with_empty_line = end < next;
+        // A declared length may have taken in the writer's empty line.
+        let ends_empty = |text: &[u8]| text.ends_with(b"\n\n") || text.ends_with(b"\n\r\n");
+        self.survey.ends_with_empty_line = end < next || content.as_deref().is_some_and(ends_empty);
         let message = content.map(|content| RawMessage {
             offset,
             line_number,
