@@ -477,6 +477,11 @@ fn parts_of_a_value_do_not_become_records() {
         let found = lines(text, &plaintext());
         assert!(found.len() == 1 && found[0].contains("Failed"), "{found:?}");
     }
+    let found = lines(
+        "email,aliases\na@a.test,Ann Berg <x@a.test>\n",
+        &plaintext(),
+    );
+    assert!(found.concat().contains("plain addresses"), "{found:?}");
     let found = lines("email,Alias 1,Alias 2\na@a.test,-,b\n", &plaintext());
     assert_eq!(found[1..], ["2 b@a.test to a@a.test"]);
     let ldif = b"dn: uid=a,dc=test\ncn:: SsO2cmc=\n";

@@ -57,6 +57,7 @@ static KEYS: LazyLock<[DomainDkimKeys; 2]> = LazyLock::new(|| {
 #[derive(Default)]
 pub(crate) struct OurKeys {
     pub(crate) are_away: AtomicBool,
+    pub(crate) are_retired: AtomicBool,
 }
 
 struct OurSigner(mailrook_mailauth::DkimSigner);
@@ -69,6 +70,9 @@ impl SignerLookup for OurKeys {
         Box::pin(async move {
             if self.are_away.load(Ordering::Relaxed) {
                 return Err(StoreError::Unavailable("no keys now".to_owned()));
+            }
+            if self.are_retired.load(Ordering::Relaxed) {
+                return Ok(None);
             }
             let keys = &KEYS[0];
             let is_known = keys.domain() == domain || domain.as_str().ends_with(".many.test");

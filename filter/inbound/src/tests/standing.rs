@@ -1,6 +1,9 @@
 //! Effect of a user's reports, rescues, sent mail and contacts on their later mail.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use mailrook_bayes::{MessageTokens, TrainingVerdict, VerdictSink, VerdictSource};
 use mailrook_config::{GreylistScopeConfig, SpamFilterConfig, SpamScoreConfig};
@@ -97,6 +100,7 @@ impl Site {
 
     /// Submits the user's message to [`SENDER`] at another node.
     async fn write(&self, field: &str) {
+        self.rig.keys.are_retired.store(true, Ordering::Relaxed);
         let key = DeduplicationKey(*blake3::hash(field.as_bytes()).as_bytes());
         let submission = DirectSubmission {
             user: self.rig.twin.login_account(TO).await.unwrap().unwrap(),

@@ -156,7 +156,11 @@ async fn a_group_in_an_acl_ends_with_its_alias() {
            S1: a3 OK ..."#,
     )
     .await;
-    remove_from(&rig, SALES, BOB).await;
+    let removal = MetaCommand::RemoveAlias {
+        address: address(SALES),
+        targets: Vec::new(),
+    };
+    assert_eq!(rig.twin.command(removal).await.unwrap(), MetaReply::Done);
     add_to(&rig, SALES, BOB).await;
     play(
         &mut [&mut owner, &mut bob],
