@@ -141,7 +141,7 @@ impl ContentFacts<'_> {
 
     /// True for a list that has earned its reputation. A free provider's users share theirs.
     fn is_known_list(&self) -> bool {
-        self.is_by_good_list && !reply_to::is_free_provider(self.author_domain)
+        self.is_by_good_list && !is_free_provider(self.author_domain)
     }
 
     /// True if the message claims to be a list post or newsletter (RFC 2919, RFC 2369 §3.2).
