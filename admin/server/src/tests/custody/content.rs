@@ -35,7 +35,7 @@ pub enum Kind {
 }
 
 /// Message number of the postmaster's digests, which no generated message has.
-const DIGEST: usize = 0;
+pub const DIGEST: usize = 0;
 
 /// Name of the script of every account that has one.
 pub const SCRIPT_NAME: &str = "own-rules";

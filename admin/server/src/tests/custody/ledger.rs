@@ -73,7 +73,12 @@ pub fn audit(history: &History) -> Verdict {
         .into_iter()
         .flat_map(|step| &step.queue);
     for copy in left.filter(|copy| copy.hold.is_none()) {
-        verdict.faults.push((Fault::Stuck, format!("{copy:?}")));
+        // A postmaster without a recipient keeps its digests until it gets one.
+        let awaits_postmaster = copy.mail.message == super::content::DIGEST
+            && matches!(&copy.party, Party::Remote(to) if to.starts_with("postmaster@"));
+        if !awaits_postmaster {
+            verdict.faults.push((Fault::Stuck, format!("{copy:?}")));
+        }
     }
     verdict
 }
