@@ -20,6 +20,7 @@ use serde_json::Value;
 
 use super::loads::Templates;
 use super::sample::median;
+use super::search_index;
 
 /// Parts that can be chosen, in the order in which they run.
 pub const BACKUP_PARTS: [&str; 3] = ["mail", "account", "deliveries"];
@@ -190,9 +191,9 @@ impl BackupBench<'_> {
         while self.goes_on(round, 0) {
             restic.begin()?;
             place.begin()?;
-            settle(node);
+            settle(node)?;
             let theirs = time(|| restic.back_up())?;
-            settle(node);
+            settle(node)?;
             let cpu = node.processes().usage().cpu_ms;
             let ours = time(|| place.back_up(node))?;
             let cpu = node.processes().usage().cpu_ms - cpu;
@@ -206,9 +207,9 @@ impl BackupBench<'_> {
         while self.goes_on(round, 1) {
             self.change(peer.ports().imap, &peer_accounts, round)?;
             self.change(node.ports().imap, &node.info().accounts[..MAILBOXES], round)?;
-            settle(node);
+            settle(node)?;
             let theirs = time(|| restic.back_up())?;
-            settle(node);
+            settle(node)?;
             let ours = time(|| place.back_up(node))?;
             self.note(&format!(
                 "after 1 %: restic {theirs:.2} s, Mailrook {ours:.2} s"
@@ -254,7 +255,7 @@ impl BackupBench<'_> {
             }
             say(node, &["account", "remove", &account.user, "--yes"])?;
             purge(node)?;
-            settle(node);
+            settle(node)?;
             let restore = ["restore", "account", &account.user, "--from", &place.to];
             let restore = [&restore[..], &["--key", &place.key]].concat();
             let cpu = node.processes().usage().cpu_ms;
@@ -288,7 +289,7 @@ impl BackupBench<'_> {
             ..row.empty()
         };
         place.begin()?;
-        settle(node);
+        settle(node)?;
         let cpu = node.processes().usage().cpu_ms;
         let idle = time(|| place.back_up(node))?;
         let cpu = node.processes().usage().cpu_ms - cpu;
@@ -571,7 +572,8 @@ fn purge(node: &Node) -> io::Result<()> {
 }
 
 /// Waits until the server has tidied up what it got, and until the disk has all of it.
-fn settle(node: &Node) {
+fn settle(node: &Node) -> io::Result<()> {
+    search_index::await_node(node)?;
     // It only makes the measurement steadier.
     let _ = Command::new("/bin/sync").status();
     let begun = Instant::now();
@@ -584,6 +586,7 @@ fn settle(node: &Node) {
         }
         before = after;
     }
+    Ok(())
 }
 
 fn remove(folder: &Path) -> io::Result<()> {

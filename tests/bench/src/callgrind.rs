@@ -15,6 +15,7 @@ use mailrook_tests::harness::wait_until;
 use mailrook_tests::peer::run_command;
 use tempfile::TempDir;
 
+use super::search_index;
 use super::system::System;
 
 /// Wait for deferred work, such as the login history, which is written every two seconds.
@@ -65,8 +66,10 @@ impl Callgrind {
     pub(crate) fn restart(system: &mut System) -> io::Result<Self> {
         let folder = tempfile::tempdir()?;
         let node = system.node()?;
+        search_index::await_node(node)?;
         node.stop()?;
         node.restart_under(&wrapper(folder.path()))?;
+        search_index::await_node(node)?;
         let pid = node.info().nodes[0].pid;
         Ok(Self {
             pid,
@@ -79,6 +82,7 @@ impl Callgrind {
     /// `mailrook dev` would discard. It runs until this value is dropped.
     pub(crate) fn restart_configured(system: &mut System) -> io::Result<Self> {
         let (folder, node) = (tempfile::tempdir()?, system.node()?);
+        search_index::await_node(node)?;
         let binary = fs::read_link(format!("/proc/{}/exe", node.info().nodes[0].pid))?;
         node.kill_node(0)?;
         let [program, options @ ..] = wrapper(folder.path());

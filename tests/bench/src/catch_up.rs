@@ -13,6 +13,7 @@ use mailrook_tests::cluster::{Cluster, ClusterOptions, FilledCluster};
 use serde_json::Value;
 
 use super::delivery_rates::DeliveryRates;
+use super::search_index;
 
 /// Node that stays and takes no mail from clients.
 const STAYS: usize = 1;
@@ -39,6 +40,7 @@ pub fn measure_catch_up(bytes: u64, rounds: usize, progress: &mut dyn Write) -> 
         bytes / 1_000_000
     )?;
     let mut filled = FilledCluster::start(options, bytes)?;
+    search_index::await_cluster(&filled.cluster)?;
     let mut table = String::from("| load | figure | to reach |\n|---|---|---|\n");
     for percent in MISSED_PERCENT {
         let row = measure_return(&mut filled, bytes * percent / 100)?;
@@ -67,6 +69,7 @@ fn measure_return(filled: &mut FilledCluster, bytes: u64) -> io::Result<String> 
     filled.cluster.stop(RETURNS)?;
     let before = received_bytes(&filled.cluster, STAYS)?;
     let mail = filled.fill(bytes)?.bytes;
+    search_index::await_cluster(&filled.cluster)?;
     let cluster = &mut filled.cluster;
     let missed = received_bytes(cluster, STAYS)? - before;
     let (before, begun) = (received_bytes(cluster, RETURNS)?, Instant::now());

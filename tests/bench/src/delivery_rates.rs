@@ -6,6 +6,7 @@ use std::time::Duration;
 use mailrook_tests::cluster::{Cluster, FilledCluster};
 
 use super::sample::median;
+use super::search_index;
 
 /// Deliveries per second in each round.
 #[derive(Debug, Clone, Default)]
@@ -28,8 +29,10 @@ impl DeliveryRates {
     ) -> io::Result<Self> {
         let mut rates = Self::default();
         for _ in 0..rounds {
+            search_index::await_cluster(&filled.cluster)?;
             rates.without.push(filled.deliver_for(window)?.per_second());
             prepare(filled)?;
+            search_index::await_cluster(&filled.cluster)?;
             let during = filled.deliver_during(Duration::MAX, &mut work)?;
             rates.during.push(during.per_second());
         }

@@ -10,6 +10,7 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng};
 
 use super::sample::median;
+use super::search_index;
 
 /// Round-trip time between nodes: two sites on one continent.
 const ROUND_TRIP: Duration = Duration::from_millis(50);
@@ -33,6 +34,7 @@ pub fn measure_latency(
     })?;
     fill(&cluster, messages)?;
     cluster.add_latency(ROUND_TRIP)?;
+    search_index::await_cluster(&cluster)?;
     writeln!(
         progress,
         "{messages} messages, {ROUND_TRIP:?} between nodes"

@@ -13,12 +13,14 @@
 //! JMAP beside Cyrus, and `ldap` syncs and logins with slapd. `instructions` counts the server's
 //! instructions per operation, which do not depend on the machine's load. `calibration` compares
 //! the generated mail with real mail. `overload` measures quiet users beside heavy loads, and
-//! `spam` the accuracy of the spam filter.
+//! `spam` the accuracy of the spam filter. `links` measures commands between distant nodes, and
+//! `full_text` the search index beside Xapian.
 //!
 //! *Architecture Invariant:* no crate depends on this one, and it shares no code with the crates that
 //! it measures. Tools that tests also need belong in `mailrook-tests`.
 
 mod backup;
+mod body_reads;
 mod calibration;
 mod callgrind;
 mod catch_up;
@@ -26,6 +28,7 @@ mod cluster;
 mod come_back;
 mod delivery_rates;
 mod fail_over;
+mod full_text;
 mod growth;
 mod header;
 mod instructions;
@@ -33,8 +36,10 @@ mod jmap;
 mod latency;
 mod ldap;
 mod leaders;
+mod links;
 pub mod loads;
 mod mail_sets;
+mod marked_mail;
 mod migration;
 mod moves;
 mod outgoing;
@@ -42,6 +47,7 @@ mod overload;
 mod proxy;
 mod sample;
 mod scrub;
+mod search_index;
 mod senders;
 mod size;
 mod spam;
@@ -67,11 +73,13 @@ pub use catch_up::measure_catch_up;
 pub use cluster::{Bursts, cluster_table, measure_bursts, measure_idle};
 pub use come_back::{FrontEndLoss, StandStill, come_back_table, measure_come_back};
 pub use fail_over::{Event, Interruptions, fail_over_table, measure_fail_over};
+pub use full_text::{FullTextOptions, measure_full_text};
 pub use growth::{ClusterCost, NodeCost, PhaseCost, SIZES, growth_table, measure_growth};
 pub use instructions::measure_instructions;
 pub use jmap::{JmapOptions, measure_jmap};
 pub use latency::measure_latency;
 pub use ldap::measure_ldap;
+pub use links::measure_links;
 pub use moves::{Moves, measure_moves, moves_table};
 pub use outgoing::{PARTS, measure_outgoing};
 pub use overload::{OverloadOptions, measure_overload};
@@ -283,6 +291,7 @@ fn prepared_once(
     }
     // One server's compactions and write-back must not slow another's round.
     for (_, system) in &systems {
+        system.await_index()?;
         sample::settle(&system.processes());
     }
     rustix::fs::syncfs(fs::File::open(&options.folder)?)?;

@@ -10,17 +10,18 @@ use std::fs;
 use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use benchmark::{
-    BACKUP_PARTS, BackupOptions, Event, FrontEndLoss, JmapOptions, Kind, Options, OverloadOptions,
-    PARTS, SIZE_PARTS, SIZES, SizeOptions, check_corpus, cluster_table, come_back_table,
-    fail_over_table, growth_table, idle_connections_table, json, list_loads, loads, markdown,
-    measure_backups, measure_bursts, measure_catch_up, measure_come_back, measure_fail_over,
-    measure_garbage_collection, measure_growth, measure_idle, measure_idle_connections,
-    measure_instructions, measure_jmap, measure_latency, measure_ldap, measure_moves,
-    measure_outgoing, measure_overload, measure_scrub, measure_size, measure_spam,
-    measure_start_up, measure_survival, measure_trace, measure_ways, moves_table, run,
-    survival_table, ways_table,
+    BACKUP_PARTS, BackupOptions, Event, FrontEndLoss, FullTextOptions, JmapOptions, Kind, Options,
+    OverloadOptions, PARTS, SIZE_PARTS, SIZES, SizeOptions, check_corpus, cluster_table,
+    come_back_table, fail_over_table, growth_table, idle_connections_table, json, list_loads,
+    loads, markdown, measure_backups, measure_bursts, measure_catch_up, measure_come_back,
+    measure_fail_over, measure_full_text, measure_garbage_collection, measure_growth, measure_idle,
+    measure_idle_connections, measure_instructions, measure_jmap, measure_latency, measure_ldap,
+    measure_links, measure_moves, measure_outgoing, measure_overload, measure_scrub, measure_size,
+    measure_spam, measure_start_up, measure_survival, measure_trace, measure_ways, moves_table,
+    run, survival_table, ways_table,
 };
 use mailrook_tests::harness::raise_file_limit;
 
@@ -44,6 +45,8 @@ Usage: mailrook-bench [--only NAME… | --all] [--quick] [--peer-only | --mailro
                       [--peer-only | --mailrook-only] [--nodes N] [--limit MIB]
        mailrook-bench growth [--windows N] [NODES]…
        mailrook-bench latency [MESSAGES [ROUNDS]]
+       mailrook-bench links [REPEATS]
+       mailrook-bench full-text [MEGABYTES [SECONDS [ROUNDS]]]
        mailrook-bench ldap [ROUNDS [USERS]]
        mailrook-bench scrub [MEGABYTES [ROUNDS]]
        mailrook-bench trace [ROUNDS [EVENTS]]
@@ -86,6 +89,9 @@ three `users` who read and report, with two of them `careless`, and with so many
 medians of N windows of ten seconds (3).
 `latency` measures FETCH of so many small messages (1,000), of their headers and of one of 5 MB, in round trips of 50 ms between
 nodes (3 rounds).
+`links` measures single IMAP commands at the leader and at a follower, with 1 and 20 ms between three nodes (15 times each).
+`full-text` searches so much realistic mail (2,000 MB) by JMAP: body reads, the size of the index, and the first page beside Dovecot
+with the mail that Xapian indexes in SECONDS (600; 3 rounds).
 `ldap` measures a sync without changes of so many users in slapd (100,000) beside a tenth of them, and logins beside Dovecot with the
 same slapd and its auth cache (3 rounds).
 `scrub` measures deliveries to three nodes with so much mail (1,000 MB) during a scrub, beside without (3 rounds).
@@ -270,6 +276,27 @@ fn latency(arguments: &[String]) -> io::Result<()> {
     let [messages, rounds] = positive_numbers(arguments, [1_000, 3])?;
     let table = measure_latency(messages as usize, rounds as usize, &mut io::stderr())?;
     println!("{table}");
+    Ok(())
+}
+
+fn links(arguments: &[String]) -> io::Result<()> {
+    let [repeats] = positive_numbers(arguments, [15])?;
+    raise_file_limit()?;
+    println!("{}", measure_links(repeats as usize, folder()?.path())?);
+    Ok(())
+}
+
+fn full_text(arguments: &[String]) -> io::Result<()> {
+    let [megabytes, seconds, rounds] = positive_numbers(arguments, [2_000, 600, 3])?;
+    let folder = folder()?;
+    let options = FullTextOptions {
+        octets: megabytes as usize * 1_000_000,
+        peer_indexing: Duration::from_secs(seconds),
+        rounds: rounds as usize,
+        folder: folder.path().to_owned(),
+    };
+    raise_file_limit()?;
+    println!("{}", measure_full_text(&options, &mut io::stderr())?);
     Ok(())
 }
 
@@ -498,6 +525,8 @@ fn bench() -> io::Result<()> {
         Some(("overload", rest)) => return overload(rest),
         Some(("growth", rest)) => return growth(rest),
         Some(("latency", rest)) => return latency(rest),
+        Some(("links", rest)) => return links(rest),
+        Some(("full-text", rest)) => return full_text(rest),
         Some(("ldap", rest)) => return ldap(rest),
         Some(("scrub", rest)) => return scrub(rest),
         Some(("trace", rest)) => return trace(rest),

@@ -18,6 +18,7 @@ use mailrook_tests::peer::{Peer, PeerOptions, install};
 use serde::Deserialize;
 
 use super::sample::median;
+use super::search_index;
 
 /// Messages in the mailbox, 100 MB in all as in the promise.
 pub(super) const MESSAGES: usize = 10_000;
@@ -106,6 +107,7 @@ fn move_ours(folder: &Path, moves: &mut Moves) -> io::Result<f64> {
     let account = node.account(0).clone();
     let login = || Imap::login(node.ports().imap, &account.user, &account.password);
     fill(&mut login()?)?;
+    search_index::await_node(&node)?;
     let user = account.user.as_str();
     let found: Found = answer(&node, &["mailbox", "where", user, "--json"])?;
     let to = format!("shard:{}", found.shard % 8 + 1);

@@ -17,6 +17,7 @@ use mailrook_tests::harness::{
 };
 
 use super::sample::median;
+use super::search_index;
 
 /// Octets of realistic mail in the mailbox.
 const OCTETS: usize = 40_000_000;
@@ -94,6 +95,7 @@ pub fn measure_ways(rounds: usize, progress: &mut dyn Write) -> io::Result<Ways>
         ..ClusterOptions::default()
     })?;
     let messages = fill(cluster.imap(0, 0)?)?;
+    search_index::await_cluster(&cluster)?;
     let mut ways = Ways::default();
     for round in 1..=rounds {
         let measured = one_round(&cluster, messages)?;

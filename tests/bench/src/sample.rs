@@ -204,7 +204,7 @@ fn cpu_of_thread_ms() -> f64 {
 }
 
 /// A running `perf record`. Stopped when dropped.
-pub(crate) struct Profile(Child);
+struct Profile(Child);
 
 impl Drop for Profile {
     fn drop(&mut self) {
@@ -215,7 +215,7 @@ impl Drop for Profile {
 }
 
 /// Starts a profile, if the environment asks for one.
-pub(crate) fn profile(processes: &ProcessTree) -> Option<Profile> {
+fn profile(processes: &ProcessTree) -> Option<Profile> {
     let file = env::var_os(PROFILE)?;
     let pids: Vec<_> = processes.pids().iter().map(u32::to_string).collect();
     let started = Command::new("perf")

@@ -9,13 +9,28 @@ use rustix::fs::{Advice, FsWord, fadvise, statfs};
 
 /// File system type of tmpfs, from statfs(2).
 const TMPFS_MAGIC: FsWord = 0x0102_1994;
+/// Folders in Mailrook's data directory.
+const RAFT_LOG: &str = "store/log";
+const SEARCH_INDEX: &str = "store/words";
 
-/// Allocated bytes below a directory, except for Mailrook's Raft log.
-pub(crate) fn bytes_without_raft_log(folder: &Path) -> io::Result<u64> {
-    let log = folder.join("store/log");
+/// Allocated bytes below a directory, except for Mailrook's Raft log and search index.
+pub(crate) fn bytes_of_mail(folder: &Path) -> io::Result<u64> {
+    let excluded = [RAFT_LOG, SEARCH_INDEX].map(|name| folder.join(name));
+    allocated_bytes(folder, |path| {
+        !excluded.iter().any(|it| path.starts_with(it))
+    })
+}
+
+/// Allocated bytes of Mailrook's search index, if it has one.
+pub(crate) fn bytes_of_search_index(folder: &Path) -> io::Result<u64> {
+    let index = folder.join(SEARCH_INDEX);
+    allocated_bytes(folder, |path| path.starts_with(&index))
+}
+
+fn allocated_bytes(folder: &Path, is_counted: impl Fn(&Path) -> bool) -> io::Result<u64> {
     let counted = entries(folder)?
         .into_iter()
-        .filter(|(path, _)| !path.starts_with(&log));
+        .filter(|(path, _)| is_counted(path));
     let bytes = counted.map(|(_, data)| {
         let links = if data.is_dir() {
             1

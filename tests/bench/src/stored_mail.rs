@@ -9,6 +9,7 @@ use mailrook_tests::harness::ProcessTree;
 
 use super::delivery_rates::DeliveryRates;
 use super::sample::median;
+use super::search_index;
 
 /// Time after which a forced erasure takes the bodies of deleted mail: five minutes, and some seconds.
 const BODY_RETENTION: Duration = Duration::from_secs(310);
@@ -39,6 +40,7 @@ pub fn measure_garbage_collection(
     for round in 1..=rounds as u32 {
         delete_a_tenth(&filled.cluster)?;
         (filled.cluster).restart_with_clocks_ahead(BODY_RETENTION * round)?;
+        search_index::await_cluster(&filled.cluster)?;
         filled.deliver_for(WARM_UP)?;
         let before = filled.deliver_for(WINDOW)?.per_second();
         let (written_before, begun) = (written_bytes(&filled.cluster)?, Instant::now());
@@ -109,9 +111,11 @@ pub fn measure_start_up(bytes: u64, progress: &mut dyn Write) -> io::Result<Stri
     };
     writeln!(progress, "filling a node with {} MB", bytes / 10_000_000)?;
     let mut filled = FilledCluster::start(options, bytes / 10)?;
+    search_index::await_cluster(&filled.cluster)?;
     let small = measure_starts(&mut filled.cluster)?;
     writeln!(progress, "filling it up to {} MB", bytes / 1_000_000)?;
     filled.fill(bytes - bytes / 10)?;
+    search_index::await_cluster(&filled.cluster)?;
     let large = measure_starts(&mut filled.cluster)?;
     let row = |what: &str, unit: &str, small: f64, large: f64| {
         let (megabytes, ratio) = (bytes / 1_000_000, large / small);

@@ -22,6 +22,8 @@ use mailrook_tests::cluster::{Cluster, ClusterOptions, PORTS, View};
 use mailrook_tests::harness::{Account, in_parallel};
 use rustls::ClientConfig;
 
+use super::search_index;
+
 /// Number of sessions.
 const SESSIONS: usize = 1_000;
 /// Sessions that three nodes and their clients can serve together at this pace on two cores without
@@ -150,6 +152,7 @@ pub fn measure_survival(times: usize, progress: &mut dyn Write) -> io::Result<Ve
         ..ClusterOptions::default()
     })?;
     fill(&cluster)?;
+    search_index::await_cluster(&cluster)?;
     let mut measured: Vec<Stalls> = Vec::new();
     for time in 1..=times {
         for blow in [Blow::Kill, Blow::HandOver, Blow::HandOverFew] {

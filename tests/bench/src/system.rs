@@ -14,7 +14,7 @@ use rustls::ClientConfig;
 use rustls::client::Resumption;
 
 use super::leaders::{self, Role};
-use super::xapian;
+use super::{search_index, xapian};
 
 /// Number of accounts that the peer has, and the most that a load can use.
 pub(crate) const ACCOUNTS: usize = 100;
@@ -180,6 +180,19 @@ impl System {
         }
     }
 
+    /// The node, or `None` for a peer.
+    pub(super) fn mailrook(&self) -> Option<&Node> {
+        match &self.server {
+            Server::Peer(_) => None,
+            Server::Mailrook(node) => Some(node),
+        }
+    }
+
+    /// Waits until Mailrook has indexed all mail. A peer indexes nothing in the background.
+    pub(super) fn await_index(&self) -> io::Result<()> {
+        self.mailrook().map_or(Ok(()), search_index::await_node)
+    }
+
     /// Ports of the server.
     pub fn ports(&self) -> Ports {
         match &self.server {
@@ -306,7 +319,8 @@ impl System {
                 if node.is_running() {
                     node.stop()?;
                 }
-                node.restart()
+                node.restart()?;
+                search_index::await_node(node)
             }
         }
     }
@@ -323,7 +337,9 @@ impl System {
                 wrapper.join(" ")
             )),
             Server::Mailrook(node) => {
-                node.stop()?;
+                if node.is_running() {
+                    node.stop()?;
+                }
                 node.restart_under(&wrapper.map(Into::into))
             }
         }
@@ -337,6 +353,14 @@ impl System {
                 status if status.success() => Ok(()),
                 status => Err(io::Error::other(format!("unclean shutdown: {status}"))),
             },
+        }
+    }
+
+    /// Kills the server with SIGKILL.
+    pub(super) fn kill9(&mut self) -> io::Result<()> {
+        match &mut self.server {
+            Server::Peer(peer) => peer.kill9(),
+            Server::Mailrook(node) => node.kill9(),
         }
     }
 

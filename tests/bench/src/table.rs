@@ -127,8 +127,8 @@ pub fn markdown(rows: &[Row], rounds: usize) -> String {
         "{}. Medians of {rounds} rounds in turn, lowest and highest in parentheses; a figure without them was measured once.\n\n",
         machine()
     );
-    out.push_str("| load | unit | peer | its figure | CPU ms each | Mailrook | CPU ms each | load generator CPU ms each | ratio | wanted |\n");
-    out.push_str("|---|---|---|---|---|---|---|---|---|---|\n");
+    out.push_str("| load | unit | peer | its figure | CPU ms each: server + client | Mailrook | CPU ms each: servers + client | ratio | wanted |\n");
+    out.push_str("|---|---|---|---|---|---|---|---|---|\n");
     for row in rows {
         let best = row.best_peer();
         let mut kinds: Vec<Kind> = row.peers().collect();
@@ -149,13 +149,10 @@ pub fn markdown(rows: &[Row], rounds: usize) -> String {
                 String::new()
             };
             let own_cost = if has_own {
-                cost(row.cost(row.own, |s| s.server_cpu_ms_per_operation))
+                costs(row, row.own)
             } else {
                 String::new()
             };
-            let generator = cost(row.cost(if has_own { row.own } else { kind }, |s| {
-                s.load_cpu_ms_per_operation
-            }));
             let ratio = match best.and_then(|_| row.ratio_to(row.own, kind)) {
                 Some(ratio) if counts => format!("{ratio:.2} ×"),
                 Some(ratio) => format!("({ratio:.2} ×)"),
@@ -169,7 +166,7 @@ pub fn markdown(rows: &[Row], rounds: usize) -> String {
                 .unwrap_or_default();
             let _ = writeln!(
                 out,
-                "| `{}`: {} | {} | {} | {} | {} | {own_figure} | {own_cost} | {generator} | {ratio} | {wanted} |",
+                "| `{}`: {} | {} | {} | {} | {} | {own_figure} | {own_cost} | {ratio} | {wanted} |",
                 row.load,
                 row.metric.name,
                 row.metric.unit,
@@ -189,11 +186,10 @@ pub fn markdown(rows: &[Row], rounds: usize) -> String {
 fn baseline_line(row: &Row) -> String {
     let kind = Kind::Baseline;
     format!(
-        "| the same, baseline | {} | | | | {} | {} | {} | {} | |\n",
+        "| the same, baseline | {} | | | | {} | {} | {} | |\n",
         row.metric.unit,
         spread(row, kind),
-        cost(row.cost(kind, |s| s.server_cpu_ms_per_operation)),
-        cost(row.cost(kind, |s| s.load_cpu_ms_per_operation)),
+        costs(row, kind),
         row.ratio_of(kind)
             .map(|r| format!("{r:.2} ×"))
             .unwrap_or_default()
@@ -205,7 +201,7 @@ fn peer_cells(row: &Row, kind: Kind, counts: bool) -> [String; 3] {
     [
         kind.name().to_owned(),
         bold(spread(row, kind)),
-        cost(row.cost(kind, |s| s.server_cpu_ms_per_operation)),
+        costs(row, kind),
     ]
 }
 
@@ -220,18 +216,28 @@ fn spread(row: &Row, kind: Kind) -> String {
 /// Formats a value with about three significant digits.
 fn figure(value: f64) -> String {
     match value.abs() {
-        v if v >= 100.0 => format!("{value:.0}"),
+        v if v >= 100.0 || v == 0.0 => format!("{value:.0}"),
         v if v >= 10.0 => format!("{value:.1}"),
         v if v >= 0.1 => format!("{value:.2}"),
         _ => format!("{value:.4}"),
     }
 }
 
-fn cost(value: f64) -> String {
-    if value.is_nan() {
-        "–".to_owned()
+/// Processor time of a server, and of the load generator while it drove that server.
+fn costs(row: &Row, kind: Kind) -> String {
+    let server = row.cost(kind, |s| s.server_cpu_ms_per_operation);
+    let client = row.cost(kind, |s| s.load_cpu_ms_per_operation);
+    let cell = |ms: f64| {
+        if ms.is_nan() {
+            "–".to_owned()
+        } else {
+            figure(ms)
+        }
+    };
+    if client.is_nan() {
+        cell(server)
     } else {
-        figure(value)
+        format!("{} + {}", cell(server), cell(client))
     }
 }
 
@@ -291,6 +297,19 @@ pub fn json(rows: &[Row], rounds: usize) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn row_shows_the_cpu_time_of_each_server_and_of_its_client() {
+        let samples = [(Kind::Mdbox, 1.0), (Kind::Mailrook, 3.0)].map(|(kind, ms)| {
+            let mut sample = Sample::plain(Metric::cost("SELECT", "ms"), 9.0);
+            sample.server_cpu_ms_per_operation = Some(ms);
+            sample.load_cpu_ms_per_operation = Some(ms + 1.0);
+            (kind, sample)
+        });
+        let mut rows = Vec::new();
+        collect("listing", Kind::Mailrook, samples.into(), &mut rows);
+        assert!(markdown(&rows, 1).contains("| 1.00 + 2.00 | 9.00 | 3.00 + 4.00 |"));
+    }
 
     #[test]
     fn only_a_peer_that_clearly_loses_every_row_is_outclassed() {

@@ -1,4 +1,4 @@
-//! Training of spam filters from files.
+//! Training of spam filters from files, and checks of its progress.
 
 use std::fs;
 use std::io;
@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use mailrook_tests::harness::Node;
 use tempfile::TempDir;
+
+use super::system::System;
 
 /// Longer than the server takes to apply a batch of verdicts, and to load the new model.
 const SETTLE: Duration = Duration::from_secs(6);
@@ -31,6 +33,20 @@ pub(crate) fn train(node: &Node, options: &[&str], files: &TempDir) -> io::Resul
     match output.status.success() {
         true => Ok(()),
         false => Err(io::Error::other(format!("bayes train: {output:?}"))),
+    }
+}
+
+/// Fails if a load that should avoid training has taught Mailrook any ham.
+pub(crate) fn check_untrained(system: &System) -> io::Result<()> {
+    // An early release has no such command.
+    let stats = system
+        .mailrook()
+        .and_then(|node| node.json_at(0, &["bayes", "stats"]).ok());
+    match stats.and_then(|stats| stats["ham"].as_u64()) {
+        None | Some(0) => Ok(()),
+        Some(ham) => Err(io::Error::other(format!(
+            "the load trained {ham} ham messages, and should train none"
+        ))),
     }
 }
 

@@ -30,12 +30,30 @@ pub(super) fn fill(
     messages: &[Message],
     append: impl FnOnce() -> io::Result<()>,
 ) -> io::Result<()> {
-    let entry = cache_entry(messages);
+    cached(peer, "", messages, || {
+        append()?;
+        index(peer)
+    })
+}
+
+/// Indexes the new mail in the first account's INBOX.
+pub(super) fn index(peer: &Peer) -> io::Result<()> {
+    peer.doveadm(&["index", "-u", &peer.accounts()[0].user, "INBOX"])
+}
+
+/// Restores the peer's mail and index from the cache, or runs `build` and keeps its result.
+/// `parameters` and `messages` identify the entry.
+pub(super) fn cached(
+    peer: &Peer,
+    parameters: &str,
+    messages: &[Message],
+    build: impl FnOnce() -> io::Result<()>,
+) -> io::Result<()> {
+    let entry = cache_entry(parameters, messages);
     if let Some(entry) = entry.as_ref().filter(|entry| entry.exists()) {
         return copy(entry, &peer.mail_folder());
     }
-    append()?;
-    peer.doveadm(&["index", "-u", &peer.accounts()[0].user, "INBOX"])?;
+    build()?;
     let Some(entry) = entry else {
         return Ok(());
     };
@@ -46,9 +64,9 @@ pub(super) fn fill(
     fs::rename(partial, entry)
 }
 
-fn cache_entry(messages: &[Message]) -> Option<PathBuf> {
+fn cache_entry(parameters: &str, messages: &[Message]) -> Option<PathBuf> {
     let cache = PathBuf::from(env::var_os(CACHE)?);
-    let mut digest = Sha256::new_with_prefix(versions() + SETTINGS);
+    let mut digest = Sha256::new_with_prefix(versions() + SETTINGS + parameters);
     for message in messages {
         digest.update(&message.bytes);
     }

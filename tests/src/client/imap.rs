@@ -328,7 +328,7 @@ impl Imap {
 }
 
 /// Length of a literal that a line announces at its end: `… {123}` or `~{123}`.
-fn literal_at_end(line: &[u8]) -> Option<usize> {
+pub fn literal_at_end(line: &[u8]) -> Option<usize> {
     let inside = line.strip_suffix(b"}")?;
     let open = inside.iter().rposition(|&b| b == b'{')?;
     String::from_utf8_lossy(&inside[open + 1..])

@@ -8,7 +8,7 @@ mod smtp;
 mod value;
 
 pub use conn::{Conn, set_patience, set_server, tls_config};
-pub use imap::{Imap, Reply, quoted, scram_sha_256};
+pub use imap::{Imap, Reply, literal_at_end, quoted, scram_sha_256};
 pub use jmap::{Jmap, JmapChanges};
 pub use pop3::Pop3;
 pub use smtp::{Smtp, SmtpReply, dot_stuffed};

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 const MAIL: &str = "urn:ietf:params:jmap:mail";
 
 /// Connection of one account.
-pub(super) struct Jmap {
+pub(crate) struct Jmap {
     conn: Conn,
     authorization: String,
     api: String,
@@ -21,15 +21,15 @@ pub(super) struct Jmap {
 }
 
 /// Responses to the calls of one request.
-pub(super) struct Answer {
+pub(crate) struct Answer {
     responses: Value,
     /// Time from the request's first byte to the answer's last one.
-    pub(super) elapsed: Duration,
+    pub(crate) elapsed: Duration,
 }
 
 impl Jmap {
     /// Connects, and reads the session object at `session`.
-    pub(super) fn connect(
+    pub(crate) fn connect(
         port: u16,
         ca: &Path,
         session: &str,
@@ -53,7 +53,7 @@ impl Jmap {
     }
 
     /// Sends calls, each with its name and arguments. They get the account's id, and their place as call id.
-    pub(super) fn call(&mut self, calls: &[(&str, Value)]) -> io::Result<Answer> {
+    pub(crate) fn call(&mut self, calls: &[(&str, Value)]) -> io::Result<Answer> {
         let numbered = calls.iter().enumerate().map(|(at, (name, arguments))| {
             let mut arguments = arguments.clone();
             arguments["accountId"] = json!(self.account);
@@ -133,7 +133,7 @@ impl Answer {
     ///
     /// # Errors
     /// The method failed.
-    pub(super) fn response(&self, call: usize) -> io::Result<&Value> {
+    pub(crate) fn response(&self, call: usize) -> io::Result<&Value> {
         let response = &self.responses[call];
         match response[0].as_str() {
             Some(name) if name != "error" => Ok(&response[1]),

@@ -3,7 +3,7 @@
 //! Both servers have the same messages, and speak TLS to one client, whose connection stays open. Each round restarts
 //! them in turn: the list after that is cold.
 
-mod client;
+pub(crate) mod client;
 mod cyrus;
 
 use std::fmt::Write as _;
@@ -20,6 +20,7 @@ use serde_json::{Map, Value, json};
 use self::client::{Answer, Jmap};
 use self::cyrus::Cyrus;
 use super::sample::median;
+use super::search_index;
 use super::table::hardware;
 
 /// Messages that a client shows at once.
@@ -318,12 +319,14 @@ impl MailServer for Node {
                 return Err(wire_error(reply.text()));
             }
         }
-        imap.logout()
+        imap.logout()?;
+        search_index::await_node(self)
     }
 
     fn restart(&mut self) -> io::Result<()> {
         self.stop()?;
-        Node::restart(self)
+        Node::restart(self)?;
+        search_index::await_node(self)
     }
 
     fn imap(&self) -> io::Result<Imap> {

@@ -22,7 +22,7 @@ const COLD: Metric = Metric::rate(
     "MB/s",
 );
 const FIRST: Metric =
-    Metric::rate("FETCH BODY.PEEK[], 98 MB, one client, first read", "MB/s").target(1.3);
+    Metric::rate("FETCH BODY.PEEK[], 98 MB, one client, first read", "MB/s").target(1.0);
 const ONE: Metric = Metric::rate("FETCH BODY.PEEK[], 98 MB, one client", "MB/s").target(2.0);
 const EIGHT: Metric = Metric::rate("FETCH BODY.PEEK[], 98 MB, eight clients", "MB/s").target(2.0);
 

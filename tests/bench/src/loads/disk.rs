@@ -13,12 +13,14 @@ use super::delivery::deliver;
 use super::{LIST_MESSAGES, amount};
 use crate::mail_sets::MailSet;
 use crate::sample::{Meter, Metric, Sample};
-use crate::storage::bytes_without_raft_log;
+use crate::storage::{bytes_of_mail, bytes_of_search_index};
 use crate::system::System;
 
 const SESSIONS: usize = 8;
 const ATTACHMENTS: Metric = Metric::cost("disk per GB of mail with attachments", "GB").target(1.3);
 const SHORT_TEXT: Metric = Metric::cost("disk per GB of short text", "GB").target(0.8);
+/// A row of its own, because Dovecot has no full-text index here.
+const INDEX: Metric = Metric::cost("in addition, the search index", "GB");
 
 /// Implements [`super::Load::run`].
 pub fn attachments(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<Sample>> {
@@ -45,6 +47,7 @@ fn measure(
     system.restart()?;
     deliver_all(system, &first)?;
     let before = list_and_stop(system, accounts)?;
+    let index_before = bytes_of_search_index(&system.mail_folder())?;
     system.restart()?;
 
     let mut mail = set.site();
@@ -58,11 +61,13 @@ fn measure(
     deliver_all(system, &mail)?;
     let reading = meter.stop();
     let growth = list_and_stop(system, accounts + mail.len())?.saturating_sub(before);
-    Ok(vec![reading.sample(
-        metric,
-        growth as f64 / octets as f64,
-        octets / 1_000_000,
-    )])
+    let mut samples =
+        vec![reading.sample(metric, growth as f64 / octets as f64, octets / 1_000_000)];
+    if system.mailrook().is_some() {
+        let growth = bytes_of_search_index(&system.mail_folder())?.saturating_sub(index_before);
+        samples.push(Sample::plain(INDEX, growth as f64 / octets as f64));
+    }
+    Ok(samples)
 }
 
 /// Delivers each account's mail in order, as a reply follows the message that it quotes.
@@ -92,6 +97,7 @@ fn list_and_stop(system: &mut System, expected: usize) -> io::Result<u64> {
     if found != expected {
         return Err(wire_error(format!("{found} of {expected} messages")));
     }
+    system.await_index()?;
     system.stop()?;
-    bytes_without_raft_log(&system.mail_folder())
+    bytes_of_mail(&system.mail_folder())
 }

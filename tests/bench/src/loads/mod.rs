@@ -2,13 +2,16 @@
 
 mod append;
 mod bodies;
+mod cold_search;
 mod delivery;
 mod disk;
 mod filtered;
 mod first_sync;
+mod headers;
 mod idle;
 mod listing;
 pub(super) mod logins;
+mod long_download;
 mod mixed;
 mod pop3;
 mod rare_word;
@@ -66,6 +69,8 @@ pub struct Load {
 const FORMATS: &[Kind] = &[Kind::Maildir, Kind::Mdbox];
 /// Both mailbox formats, with reused processes: the fastest variants of the peer.
 const FASTEST: &[Kind] = &[Kind::MaildirReused, Kind::MdboxReused];
+/// Mdbox without and with compression: one is faster, and the other smaller.
+const MDBOX: &[Kind] = &[Kind::Mdbox, Kind::MdboxZstd];
 
 /// Command with which a client lists a mailbox.
 const LIST_MESSAGES: &str = "UID FETCH 1:* (FLAGS INTERNALDATE RFC822.SIZE ENVELOPE BODYSTRUCTURE)";
@@ -76,11 +81,14 @@ pub const MAIN: &[&str] = &[
     "lmtp-4k",
     "lmtp-real",
     "append",
+    "mixed",
     "reading",
     "reading-three",
     "p99-three",
     "tls",
+    "headers",
     "bodies",
+    "pop3",
     "first-sync-three",
     "idle",
     "disk",
@@ -216,18 +224,18 @@ pub const ALL: &[Load] = &[
     },
     Load {
         name: "reading-three",
-        what: "the same with realistic mail on three nodes, at the leader and at a follower",
+        what: "the same with realistic mail on three nodes, at the leader, at a follower, and with spam training",
         peers: FASTEST,
         own: Kind::MailrookCluster,
-        accounts: 2 * mixed::MAILBOXES,
+        accounts: 3 * mixed::MAILBOXES,
         fresh: Fresh::EachRound,
         prepare: nothing,
         run: mixed::reading_three,
     },
     Load {
         name: "p99",
-        what: "latency of those commands at a fixed rate, beside deliveries and a large download",
-        peers: &[Kind::Mdbox],
+        what: "latency of those commands at a fixed rate, beside deliveries, without and with a download",
+        peers: MDBOX,
         own: Kind::Mailrook,
         accounts: mixed::MAILBOXES + 1,
         fresh: Fresh::EachRound,
@@ -237,7 +245,7 @@ pub const ALL: &[Load] = &[
     Load {
         name: "p99-three",
         what: "the same with three nodes",
-        peers: &[Kind::Mdbox],
+        peers: MDBOX,
         own: Kind::MailrookCluster,
         accounts: mixed::MAILBOXES + 1,
         fresh: Fresh::EachRound,
@@ -247,7 +255,7 @@ pub const ALL: &[Load] = &[
     Load {
         name: "tls",
         what: "IMAP over TLS: commands, a download, logins",
-        peers: &[Kind::MdboxReused],
+        peers: &[Kind::MdboxReused, Kind::MdboxZstd],
         own: Kind::Mailrook,
         accounts: mixed::MAILBOXES + 1,
         fresh: Fresh::EachRound,
@@ -265,6 +273,16 @@ pub const ALL: &[Load] = &[
         run: listing::run,
     },
     Load {
+        name: "headers",
+        what: "Thunderbird's listing of 1,000 new messages: time and body reads",
+        peers: MDBOX,
+        own: Kind::Mailrook,
+        accounts: 1,
+        fresh: Fresh::EachRound,
+        prepare: nothing,
+        run: headers::run,
+    },
+    Load {
         name: "bodies",
         what: "FETCH BODY.PEEK[] of 98 MB, cold, first and repeated reads",
         peers: &[Kind::Maildir, Kind::Mdbox, Kind::MdboxZstd],
@@ -275,9 +293,19 @@ pub const ALL: &[Load] = &[
         run: bodies::run,
     },
     Load {
+        name: "long-download",
+        what: "runnable threads during that FETCH, and its reads in flight on a slow disk",
+        peers: MDBOX,
+        own: Kind::Mailrook,
+        accounts: 1,
+        fresh: Fresh::EachRound,
+        prepare: nothing,
+        run: long_download::run,
+    },
+    Load {
         name: "first-sync",
         what: "a client's first sync of 98 MB over a 30 ms link, from a cold page cache",
-        peers: &[Kind::Mdbox, Kind::MdboxZstd],
+        peers: MDBOX,
         own: Kind::Mailrook,
         accounts: 1,
         fresh: Fresh::Once,
@@ -287,7 +315,7 @@ pub const ALL: &[Load] = &[
     Load {
         name: "first-sync-three",
         what: "the same with three nodes, at a follower",
-        peers: &[Kind::Mdbox, Kind::MdboxZstd],
+        peers: MDBOX,
         own: Kind::MailrookCluster,
         accounts: 1,
         fresh: Fresh::Once,
@@ -335,11 +363,21 @@ pub const ALL: &[Load] = &[
         run: rare_word::run,
     },
     Load {
+        name: "cold-search",
+        what: "SEARCH TEXT in 2,000 realistic messages, after a crash and from a cold page cache",
+        peers: &[Kind::Mdbox, Kind::MdboxXapian],
+        own: Kind::Mailrook,
+        accounts: 1,
+        fresh: Fresh::Once,
+        prepare: cold_search::prepare,
+        run: cold_search::run,
+    },
+    Load {
         name: "pop3",
         what: "POP3 RETR of all mail, one client and four",
-        peers: FORMATS,
+        peers: &[Kind::Maildir, Kind::Mdbox, Kind::MdboxZstd],
         own: Kind::Mailrook,
-        accounts: ACCOUNTS,
+        accounts: pop3::CLIENTS,
         fresh: Fresh::Once,
         prepare: pop3::prepare,
         run: pop3::run,
@@ -357,7 +395,7 @@ pub const ALL: &[Load] = &[
     Load {
         name: "disk",
         what: "disk per GB of mail with attachments, without the Raft log",
-        peers: &[Kind::MdboxZstd],
+        peers: MDBOX,
         own: Kind::Mailrook,
         accounts: ACCOUNTS,
         fresh: Fresh::SingleRound,
@@ -367,7 +405,7 @@ pub const ALL: &[Load] = &[
     Load {
         name: "disk-text",
         what: "the same for short text",
-        peers: &[Kind::MdboxZstd],
+        peers: MDBOX,
         own: Kind::Mailrook,
         accounts: ACCOUNTS,
         fresh: Fresh::SingleRound,
@@ -443,7 +481,7 @@ pub(super) fn amount(full: usize, quick: bool) -> usize {
 }
 
 /// Appends messages with as few commands as the server accepts, up to 1 MiB each.
-fn append_all(imap: &mut Imap, mailbox: &str, messages: &[Message]) -> io::Result<()> {
+pub(super) fn append_all(imap: &mut Imap, mailbox: &str, messages: &[Message]) -> io::Result<()> {
     let mut batch: Vec<(&str, &[u8])> = Vec::new();
     let mut octets = 0;
     for message in messages {

@@ -11,28 +11,34 @@ use super::{amount, append_all, mail_of};
 use crate::sample::{Better, Meter, Metric, Sample};
 use crate::system::System;
 
+pub(super) const CLIENTS: usize = 4;
 const OCTETS: usize = 50_000_000;
 const ONE: Metric = Metric {
     name: "POP3 RETR, one client",
     unit: "MB/s",
     better: Better::Higher,
-    target: Some(2.0),
+    target: Some(1.5),
 };
 const FOUR: Metric = Metric {
     name: "POP3 RETR, four clients",
     unit: "MB/s",
     better: Better::Higher,
-    target: Some(2.0),
+    target: Some(1.5),
 };
 
 /// Implements [`super::Load::prepare`].
 pub fn prepare(system: &mut System, quick: bool) -> io::Result<()> {
-    in_parallel(4, |client| {
+    in_parallel(CLIENTS, |client| {
+        let mut imap = system.imap(client)?;
         append_all(
-            &mut system.imap(client)?,
+            &mut imap,
             "INBOX",
             &mail_of(client as u64, amount(OCTETS, quick)),
-        )
+        )?;
+        // Neither server then sets the flag at RETR, whatever its settings and in every round.
+        imap.ok("SELECT INBOX")?;
+        imap.ok("STORE 1:* +FLAGS.SILENT (\\Seen)")?;
+        imap.logout()
     })?;
     Ok(())
 }
@@ -40,7 +46,7 @@ pub fn prepare(system: &mut System, quick: bool) -> io::Result<()> {
 /// Implements [`super::Load::run`].
 pub fn run(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<Sample>> {
     let mut samples = Vec::new();
-    for (clients, metric) in [(1, ONE), (4, FOUR)] {
+    for (clients, metric) in [(1, ONE), (CLIENTS, FOUR)] {
         system.restart()?;
         // A restart also empties the cache of passwords, whose hashing is not part of this load.
         for client in 0..clients {

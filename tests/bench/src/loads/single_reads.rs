@@ -8,10 +8,10 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use mailrook_tests::client::{Imap, wire_error};
-use mailrook_tests::cluster::{DiskFault, DiskOp, Shim};
 use mailrook_tests::harness::in_parallel;
 
 use super::amount;
+use crate::body_reads::BodyReads;
 use crate::sample::{Meter, Metric, Sample, median};
 use crate::system::System;
 
@@ -61,16 +61,15 @@ pub fn cached(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<S
 
 /// Implements [`super::Load::run`] for concurrent readers of a slow disk.
 pub fn slow_disk(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<Sample>> {
-    let folder = tempfile::tempdir()?;
-    let control = Shim::build(folder.path())?.control(&folder.path().join("control"))?;
-    system.restart_with_shim(&control)?;
+    let disk = BodyReads::restart(system)?;
+    system.await_index()?;
     let sessions: Vec<_> = open_sessions(system)?
         .into_iter()
         .map(std::sync::Mutex::new)
         .collect();
     let mut bystander = system.imap(READERS)?;
     bystander.ok("EXAMINE INBOX")?;
-    control.inject(DiskOp::BodyRead, DiskFault::Slow(READ_DELAY))?;
+    disk.delay(READ_DELAY)?;
 
     let (messages, meter) = (amount(MESSAGES, quick), Meter::start(system));
     let end = Instant::now() + READ_DELAY * messages as u32;
@@ -97,8 +96,7 @@ pub fn slow_disk(system: &mut System, quick: bool, _round: u64) -> io::Result<Ve
             .join()
             .map_err(|_| io::Error::other("a reader panicked"))?
     })?;
-    let (reading, reads) = (meter.stop(), control.hits(DiskOp::BodyRead)?);
-    control.calm()?;
+    let (reading, reads) = (meter.stop(), disk.stop()?);
     if reads == 0 {
         return Err(io::Error::other("no read was delayed"));
     }

@@ -17,6 +17,7 @@ use mailrook_tests::overload::{Load, quiet_user, watch};
 
 pub use options::OverloadOptions;
 
+use super::search_index;
 use crate::table::machine;
 use options::{MEMORY, Scenario};
 use report::{Measurement, Table};
@@ -88,6 +89,9 @@ fn observe(server: &Server, load: &mut dyn Load) -> io::Result<Measurement> {
         checks.extend(quiet_user(site, user)?);
     }
     load.prepare(site)?;
+    server
+        .cluster()
+        .map_or(Ok(()), search_index::await_cluster)?;
     let cpu_before_ms = cpu_of_self_ms();
     let run = || {
         let started = Instant::now();

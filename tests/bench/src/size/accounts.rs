@@ -36,9 +36,9 @@ pub(super) fn measure(
         there = size;
         let seconds = begin.elapsed().as_secs_f64();
         writeln!(progress, "{size} accounts are there after {seconds:.0} s")?;
-        settle(&node);
+        settle(&node)?;
         let started = restart(&mut node)?;
-        settle(&node);
+        settle(&node)?;
         writeln!(
             progress,
             "the idle server takes {} MiB",

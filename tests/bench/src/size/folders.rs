@@ -30,7 +30,7 @@ pub(super) fn measure(
         let mut imap = Imap::login(node.ports().imap, &account.user, &account.password)?;
         fill(&mut imap, size)?;
         writeln!(progress, "{size} mailboxes are there")?;
-        settle(&node);
+        settle(&node)?;
         let mut recorder = Recorder {
             gauge: Gauge::new(&node),
             rows: &mut rows,

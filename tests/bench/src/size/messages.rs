@@ -39,9 +39,9 @@ pub(super) fn measure(
         fill(&node, &account, size)?;
         let seconds = begin.elapsed().as_secs_f64();
         writeln!(progress, "{size} messages are there after {seconds:.0} s")?;
-        wait_for_purge(&node);
+        wait_for_purge(&node)?;
         let started = restart(&mut node)?;
-        settle(&node);
+        settle(&node)?;
         let mut recorder = Recorder {
             gauge: Gauge::new(&node),
             rows: &mut rows,
@@ -53,15 +53,15 @@ pub(super) fn measure(
         measure_sessions(&node, &account, &mut recorder)?;
         measure_pop3(&node, &account, size, &mut recorder)?;
         measure_removal(&node, &account, size, &mut recorder)?;
-        settle(&node);
+        settle(&node)?;
     }
     Ok(rows.table("messages in the mailbox", &sizes))
 }
 
 /// Waits until expunged messages are purged: a part with each command, and the rest once a minute.
-fn wait_for_purge(node: &Node) {
+fn wait_for_purge(node: &Node) -> io::Result<()> {
     thread::sleep(Duration::from_secs(62));
-    settle(node);
+    settle(node)
 }
 
 fn login(node: &Node, account: &Account) -> io::Result<Imap> {
@@ -396,7 +396,7 @@ fn measure_removal(
         imap.ok(&format!("COPY {first}:{last} Old"))?;
     }
     imap.ok("UNSELECT")?;
-    wait_for_purge(node);
+    wait_for_purge(node)?;
     recorder.same("DELETE of a mailbox as large", |lap| {
         // Only the first one has messages.
         let is_first = imap.command("STATUS Old (MESSAGES)")?.is_ok();

@@ -22,6 +22,8 @@ use mailrook_tests::harness::{Node, NodeOptions};
 
 use gauge::Gauge;
 
+use super::search_index;
+
 /// Kinds of growth that can be measured alone.
 pub const SIZE_PARTS: &[&str] = &["messages", "folders", "accounts"];
 
@@ -191,8 +193,10 @@ fn restart(node: &mut Node) -> io::Result<Cost> {
     })
 }
 
-fn settle(node: &Node) {
+fn settle(node: &Node) -> io::Result<()> {
+    search_index::await_node(node)?;
     super::sample::settle(&node.processes());
+    Ok(())
 }
 
 /// Measures one command, adds it to the rows, and prints it.
