@@ -3,6 +3,8 @@
 //! Lines end with LF or CRLF. Lines that start with a space or tab continue the previous field. A
 //! line without a colon is a nameless field, which is kept in raw output and skipped otherwise.
 
+use std::cmp::Ordering;
+
 use memchr::memchr;
 
 /// Field of a header section.
@@ -107,18 +109,13 @@ pub fn unfold(value: &[u8]) -> Vec<u8> {
 /// Implements `HEADER.FIELDS` and `HEADER.FIELDS.NOT` (RFC 9051 §6.4.5). Returns the raw fields
 /// whose name is in `names` (or, with `not`, is not), followed by an empty line.
 pub fn select_header_fields<N: AsRef<[u8]>>(header: &[u8], names: &[N], not: bool) -> Vec<u8> {
-    let mut wanted: Vec<Vec<u8>> = names
-        .iter()
-        .map(|name| name.as_ref().to_ascii_lowercase())
-        .collect();
-    wanted.sort_unstable();
-    let longest = wanted.iter().map(Vec::len).max().unwrap_or(0);
+    let mut wanted: Vec<&[u8]> = names.iter().map(AsRef::as_ref).collect();
+    wanted.sort_unstable_by(|a, b| compare_names(a, b));
     let mut out = Vec::new();
     for field in parse_header_fields(header) {
-        let listed = field.name.len() <= longest
-            && wanted
-                .binary_search(&field.name.to_ascii_lowercase())
-                .is_ok();
+        let listed = wanted
+            .binary_search_by(|name| compare_names(name, field.name))
+            .is_ok();
         if listed != not {
             out.extend_from_slice(field.raw);
         }
@@ -128,6 +125,13 @@ pub fn select_header_fields<N: AsRef<[u8]>>(header: &[u8], names: &[N], not: boo
     }
     out.extend_from_slice(b"\r\n");
     out
+}
+
+/// Orders names by length, and then without regard to case.
+fn compare_names(a: &[u8], b: &[u8]) -> Ordering {
+    let lower = u8::to_ascii_lowercase;
+    let by_text = || a.iter().map(lower).cmp(b.iter().map(lower));
+    a.len().cmp(&b.len()).then_with(by_text)
 }
 
 /// Leading fields of a header or message that fit into `len_max` bytes.

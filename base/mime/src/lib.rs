@@ -18,6 +18,7 @@
 //! clock, randomness or async runtime, and no input makes it fail.
 
 mod address;
+mod base64_counter;
 mod base_subject;
 mod binary_parts;
 mod case;
@@ -48,6 +49,7 @@ mod transfer;
 
 pub use address::parse_address_list;
 pub use base_subject::{BaseSubject, extract_base_subject};
+pub use base64_counter::Base64Counter;
 pub use binary_parts::{encode_binary_parts, normalize_message};
 pub use case::{fold_case, fold_char};
 pub use character_reference::decode_character_reference;

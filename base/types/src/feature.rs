@@ -137,6 +137,9 @@ features! {
     PostmasterAliases = 15, "routing the postmaster's mail by aliases alone";
     EmptyAliases = 15, "keeping an alias that has lost its last target";
     AccountReplacement = 15, "replacing an account with an alias";
+    Readback = 15, "reading a mailbox in the call that changes it";
+    DetailSummaries = 15, "listing header fields without reading bodies";
+    FollowerQueries = 15, "confirming the leader's term with a query";
 }
 
 impl Feature {

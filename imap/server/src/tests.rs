@@ -12,6 +12,7 @@ mod flaky;
 mod hostile;
 mod in_doubt;
 mod junk;
+mod listings;
 mod mailboxes;
 mod memory;
 mod metadata;

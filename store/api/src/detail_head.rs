@@ -6,6 +6,8 @@
 use mailrook_kv::{RecordError, decode_prefix};
 use serde::Deserialize;
 
+use crate::DetailSummary;
+
 /// Leading fields of a message's stored details.
 #[derive(Clone, Debug)]
 pub struct DetailHead<'a> {
@@ -35,7 +37,14 @@ type Address<'a> = [Option<&'a [u8]>; 3];
 enum Version<'a> {
     V1,
     V2,
-    V3 { _thread_keys: &'a [u8] },
+    V3 {
+        _thread_keys: &'a [u8],
+    },
+    V4 {
+        _thread_keys: &'a [u8],
+        #[serde(borrow)]
+        _summary: DetailSummary<'a>,
+    },
 }
 
 impl<'a> DetailHead<'a> {
@@ -135,10 +144,11 @@ mod tests {
     fn the_head_agrees_with_the_full_decoder_in_every_version() {
         let many = format!("To: {}z@x\r\n\r\n", "a@x, ".repeat(150));
         for raw in [FULL, many.as_str(), ""] {
-            let v3 = stored(raw);
+            let v4 = stored(raw);
+            let v3 = ParsedMessageDetail::decode(&v4).unwrap().encode();
             let v2 = ParsedMessageDetail::without_thread_keys(&v3).unwrap();
             let v1 = ParsedMessageDetail::without_preview(&v3).unwrap();
-            for stored in [v1, v2, v3] {
+            for stored in [v1, v2, v3, v4] {
                 let full = ParsedMessageDetail::decode(&stored).unwrap();
                 let head = DetailHead::decode(&stored).unwrap();
                 assert_eq!(head.body_start, full.structure.body_start);
@@ -150,7 +160,7 @@ mod tests {
     #[test]
     fn a_truncated_envelope_or_an_unknown_version_is_an_error() {
         let mut stored = stored(FULL);
-        assert!((0..100).all(|len| DetailHead::decode(&stored[..len]).is_err()));
+        assert!((0..350).all(|len| DetailHead::decode(&stored[..len]).is_err()));
         stored[0] = 100;
         assert!(DetailHead::decode(&stored).is_err());
     }

@@ -19,6 +19,7 @@ mod cluster_broadcast;
 mod contacts;
 pub mod delegation;
 mod detail_head;
+mod detail_summary;
 mod directory;
 mod directory_pages;
 pub mod disablement;
@@ -39,6 +40,7 @@ mod operation_sequence;
 pub mod policies;
 mod prepared_message;
 pub mod quota;
+mod readback;
 pub mod restored_accounts;
 mod search_index;
 mod shared_barrier;
@@ -47,6 +49,7 @@ mod shared_tables;
 mod sharing_owners;
 pub mod site_domain;
 mod special_use_change;
+mod stale_reads;
 mod stall_observer;
 mod subaddress;
 mod subaddress_owner;
@@ -55,6 +58,7 @@ pub mod table_ids;
 mod thread_keys;
 mod transmission_begin;
 mod uploaded_files;
+mod word_index;
 
 pub use adoption::AdoptionRequest;
 pub use body_read_ahead::BodyReadAhead;
@@ -64,6 +68,7 @@ pub use chunk_codec::{copy_body_range, decompress_chunk, to_legacy_chunk};
 pub use cluster_broadcast::ClusterBroadcast;
 pub use contacts::batch_card_writes;
 pub use detail_head::{DetailHead, StoredAddresses};
+pub use detail_summary::DetailSummary;
 pub use directory::AccountDirectory;
 pub use directory_pages::DirectoryPages;
 pub use domain_access::RevokedDomainAccess;
@@ -79,17 +84,23 @@ pub use mailstore::{
 pub use operation_fingerprint::OperationFingerprint;
 pub use operation_sequence::{OperationTracker, StartedOperation};
 pub use prepared_message::{ParsedMessageDetail, PreparedMessage};
+pub use readback::Readback;
 pub use search_index::{CandidateFilter, SearchIndex, SearchIndexDump};
-pub use shared_barrier::{Leadership, SharedBarrier};
+pub use shared_barrier::{LastRead, Leadership, SharedBarrier};
 pub use shared_tables::SharedTables;
 pub use sharing_owners::{SHARING_OWNERS_MAX, ShareAudience, SharingOwners};
 pub use special_use_change::SpecialUseChange;
+pub use stale_reads::StaleReads;
 pub use stall_observer::{StallObserver, current_stall_observer, with_stall_observer};
 pub use subaddress_owner::{
     address_exists, canonical_recipient, subaddress_owner, subaddress_owner_with, subaddress_owners,
 };
 pub use transmission_begin::TransmissionBegin;
 pub use uploaded_files::{UploadError, UploadedFile, UploadedFiles};
+pub use word_index::{
+    AttachmentTexts, KeywordMatches, LocalWordIndex, MessageSet, WordMatches, WordReply,
+    WordRequest,
+};
 
 pub use mailrook_budget as budget;
 pub use mailrook_meta as meta;

@@ -20,7 +20,7 @@ use thiserror::Error;
 use tokio::task::yield_now;
 
 pub use self::text::{RuntimePool, SearchJob, SearchJobResult, SearchPool, reserve_search_memory};
-use crate::{Mailstore, ParsedMessageDetail, StoreError};
+use crate::{DetailSummary, Mailstore, ParsedMessageDetail, StoreError};
 
 /// Number of bytes of details to search before yielding to other tasks: under a millisecond.
 const BYTES_PER_TURN: usize = 256 << 10;
@@ -339,13 +339,20 @@ impl MessageScan<'_> {
                 );
             }
         };
+        // A costly search is left to the pool.
+        let summary = match stored.detail.len() * candidate.results.len() <= BYTES_PER_TURN {
+            true => DetailSummary::of(&stored.detail),
+            false => DetailSummary::default(),
+        };
         let mut fields = EnvelopeMatcher::new(&detail.envelope);
         for (test, result) in candidate.results.iter_mut().enumerate() {
             if *result != MatchResult::Unknown {
                 continue;
             }
             let holds = match query.text_test(test) {
-                Some(matcher) => matcher.test_envelope(&mut fields),
+                Some(matcher) => matcher.test_envelope(&mut fields).or_else(|| {
+                    matcher.test_header(summary.header_with(&[matcher.field_name()?])?)
+                }),
                 None => Some(query.test_detail(test, &stored.prefix, &detail)),
             };
             *result = holds.map_or(MatchResult::Unknown, MatchResult::from);

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     StoreError,
     chunk_codec::{encode_body, raw_chunk},
+    detail_summary::{self, add_summary},
     thread_keys::derive_thread_keys,
 };
 
@@ -72,7 +73,7 @@ impl PreparedMessage {
             crlf_growth: crlf_growth(raw, bare_lfs),
             hash: BlobHash(*blake3::hash(raw).as_bytes()),
             chunks: encode_body(raw, &detail.structure),
-            detail: detail.encode(),
+            detail: add_summary(detail.encode(), raw, &detail.structure),
             signature: signature.as_bytes().to_vec(),
         })
     }
@@ -106,15 +107,15 @@ impl PreparedMessage {
         if blake3::hash(&raw) != hash.0 {
             return Err(unacceptable("has a body that does not match its digest"));
         }
-        let detail = ParsedMessageDetail::decode(&stored.detail);
-        if !detail.is_ok_and(|detail| detail.thread_keys.is_some()) || stored.signature.is_empty() {
-            return PreparedMessage::new(&raw);
-        }
+        let detail = match ParsedMessageDetail::decode(&stored.detail) {
+            Ok(detail) if detail.thread_keys.is_some() && !stored.signature.is_empty() => detail,
+            _ => return PreparedMessage::new(&raw),
+        };
         Ok(PreparedMessage {
             size: u32::try_from(raw.len()).map_err(|_| unacceptable("is too large"))?,
             crlf_growth: crlf_growth(&raw, count_bare_lfs(&raw)),
             hash,
-            detail: stored.detail,
+            detail: add_summary(stored.detail, &raw, &detail.structure),
             signature: stored.signature,
             chunks,
         })
@@ -193,7 +194,7 @@ pub struct ParsedMessageDetail {
     pub thread_keys: Option<Vec<u64>>,
 }
 
-/// Versioned storage format of a message's parsed details.
+/// Versioned storage format of a message's parsed details. Version 4 is in [`detail_summary`].
 #[derive(Serialize, Deserialize)]
 enum StoredMessageDetail<'a> {
     V1 {
@@ -221,8 +222,25 @@ enum StoredMessageDetail<'a> {
     },
 }
 
+impl StoredMessageDetail<'static> {
+    /// Decodes any version. Version 4 gives the fields that it shares with version 2.
+    fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
+        let Some((_, _, rest)) = detail_summary::split(bytes) else {
+            return mailrook_kv::decode(bytes);
+        };
+        let (envelope, structure, sent, preview, references) = mailrook_kv::decode(rest)?;
+        Ok(StoredMessageDetail::V2 {
+            envelope,
+            structure,
+            sent,
+            preview,
+            references,
+        })
+    }
+}
+
 impl ParsedMessageDetail {
-    /// Encodes the parsed details in their storage format.
+    /// Encodes the parsed details in their storage format, without a summary.
     pub fn encode(&self) -> Vec<u8> {
         let (envelope, structure) = (
             Cow::Borrowed(&self.envelope),
@@ -284,7 +302,7 @@ impl ParsedMessageDetail {
     /// Decodes the stored form.
     pub fn decode(bytes: &[u8]) -> Result<ParsedMessageDetail, RecordError> {
         let thread_keys = read_thread_keys(bytes);
-        let (envelope, structure, sent, later) = match mailrook_kv::decode(bytes)? {
+        let (envelope, structure, sent, later) = match StoredMessageDetail::decode(bytes)? {
             StoredMessageDetail::V1 {
                 envelope,
                 structure,
@@ -409,7 +427,7 @@ mod tests {
         assert_eq!(keys.len(), 2);
         let detail = ParsedMessageDetail::decode(&stored).unwrap();
         assert_eq!(detail.thread_keys, Some(keys));
-        assert_eq!(detail.encode(), stored);
+        assert_eq!(add_summary(detail.encode(), raw, &detail.structure), stored);
         // Older programs read what they know.
         let older = ParsedMessageDetail::without_thread_keys(&stored).unwrap();
         assert_eq!(older[0], 1);

@@ -8,7 +8,7 @@ use std::{
 use futures::FutureExt;
 use mailrook_mailbox::{BodySource, NewMessageBody};
 use mailrook_meta::meta_query;
-use mailrook_store_api::{ParsedMessageDetail, PreparedMessage, StoreError};
+use mailrook_store_api::{DetailSummary, ParsedMessageDetail, PreparedMessage, StoreError};
 use mailrook_types::{Feature, FeatureDisabled};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -32,6 +32,12 @@ pub(crate) struct FeatureLevelCache {
     reached: AtomicU32,
     /// Time at which a delivery last refreshed the feature level.
     asked: Mutex<Option<Instant>>,
+}
+
+impl FeatureLevelCache {
+    pub(crate) fn has_reached(&self, feature: Feature) -> bool {
+        self.reached.load(Ordering::Relaxed) >= feature.level()
+    }
 }
 
 impl GroupClient {
@@ -70,7 +76,7 @@ impl GroupClient {
 impl StoreClient {
     /// True if the cluster is known to have reached the feature's level. Never waits.
     pub fn has_reached(&self, feature: Feature) -> bool {
-        self.inner.groups.level.reached.load(Ordering::Relaxed) >= feature.level()
+        self.inner.groups.level.has_reached(feature)
     }
 
     /// Records a feature level that the cluster has reached.
@@ -135,6 +141,9 @@ pub(crate) fn new_body(
     level: u32,
 ) -> Result<NewMessageBody, StoreError> {
     let mut body = message.to_new_body(source);
+    if level < Feature::DetailSummaries.level() {
+        DetailSummary::remove_from(&mut body.detail);
+    }
     if level >= Feature::Emails.level() {
         return Ok(body);
     }
@@ -144,4 +153,19 @@ pub(crate) fn new_body(
     };
     body.detail = older.map_err(|error| StoreError::Internal(error.to_string()))?;
     Ok(body)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn details_have_the_newest_version_that_the_level_allows() {
+        let message = PreparedMessage::new(b"Subject: x\r\n\r\n").unwrap();
+        for (level, version) in [(9, 0), (11, 1), (14, 2), (15, 3)] {
+            let body = new_body(&message, BodySource::Inline(Vec::new()), level).unwrap();
+            assert_eq!(body.detail[0], version, "level {level}");
+            assert!(ParsedMessageDetail::decode(&body.detail).is_ok());
+        }
+    }
 }

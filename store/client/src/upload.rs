@@ -163,9 +163,10 @@ impl StoreClient {
             true => encoded.into_iter().map(inline).collect(),
             false => self.upload_bodies(shard, &encoded).await?,
         };
+        let detail_level = self.detail_level().await;
         let bodies = actions.bodies.iter().zip(sources);
-        let bodies = bodies.map(|(message, source)| message.to_new_body(source));
-        let mut actions = actions.with_bodies(bodies.collect());
+        let bodies = bodies.map(|(message, source)| new_body(message, source, detail_level));
+        let mut actions = actions.with_bodies(bodies.collect::<Result<_, _>>()?);
         if !self.has_reached(Feature::Custody) {
             actions.strip_custody();
         }

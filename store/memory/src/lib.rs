@@ -36,10 +36,11 @@ use mailrook_meta::{
     AccountRecord, MetaAnswer, MetaCommand, MetaQuery, MetaReply, MetaStateMachine,
 };
 use mailrook_store_api::{
-    AccountDirectory, AccountWatch, AppendRequest, DeliveryRequest, MaildropLockOutcome, Mailstore,
-    MessageLocation, OperationFingerprint, OperationTracker, ParsedMessageDetail, PreparedActions,
-    PreparedMessage, RestoreRequest, RestoredMessage, SearchIndex, SharedTables, StoreError,
-    StoreFuture, TransmissionBegin, budget::MemoryPool, copy_body_range,
+    AccountDirectory, AccountWatch, AppendRequest, DeliveryRequest, DetailSummary,
+    MaildropLockOutcome, Mailstore, MessageLocation, OperationFingerprint, OperationTracker,
+    ParsedMessageDetail, PreparedActions, PreparedMessage, RestoreRequest, RestoredMessage,
+    SearchIndex, SharedTables, StoreError, StoreFuture, TransmissionBegin, budget::MemoryPool,
+    copy_body_range,
 };
 use mailrook_types::{
     AccountId, BlobHash, Feature, ModSeq, OperationId, ShardId, StoreClientId, Timestamp,
@@ -345,7 +346,11 @@ impl MemoryCluster {
 
     fn inline(&self, message: &PreparedMessage) -> mailrook_mailbox::NewMessageBody {
         let mut body = message.to_new_body(BodySource::Inline(message.chunks().to_vec()));
-        if self.0.level.load(Ordering::SeqCst) < Feature::Emails.level()
+        let level = self.0.level.load(Ordering::SeqCst);
+        if level < Feature::DetailSummaries.level() {
+            DetailSummary::remove_from(&mut body.detail);
+        }
+        if level < Feature::Emails.level()
             && let Ok(detail) = ParsedMessageDetail::without_thread_keys(&body.detail)
         {
             body.detail = detail;

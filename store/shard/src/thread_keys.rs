@@ -9,10 +9,13 @@ use crate::limits::THREAD_KEYS_MAX;
 /// length byte, and then by the little-endian keys.
 const VERSION_WITH_KEYS: u8 = 2;
 
+/// Version byte of the fourth format, which starts like the third.
+const VERSION_WITH_SUMMARY: u8 = 3;
+
 /// Reads the thread keys at the start of a message's details. Returns `None` for the older formats
 /// without keys, which are sent below [`Feature::Emails`](mailrook_types::Feature::Emails).
 pub fn read_thread_keys(detail: &[u8]) -> Option<Vec<u64>> {
-    let [VERSION_WITH_KEYS, len, rest @ ..] = detail else {
+    let [VERSION_WITH_KEYS | VERSION_WITH_SUMMARY, len, rest @ ..] = detail else {
         return None;
     };
     let (keys, []) = rest.get(..usize::from(*len))?.as_chunks::<8>() else {

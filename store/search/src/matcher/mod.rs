@@ -123,6 +123,15 @@ impl MessageMatcher {
         )
     }
 
+    /// Returns the name of the header field, if the result depends only on that.
+    pub fn field_name(&self) -> Option<&str> {
+        match &self.scope {
+            TextScope::Field { name, .. } => Some(name.as_str()),
+            TextScope::Addresses(field, _) => Some(field.name()),
+            _ => None,
+        }
+    }
+
     /// Tests a message by its stored search signature, which can only exclude it.
     pub fn test_signature(&self, signature: &[u8]) -> MatchResult {
         let may_match = match &self.scope {

@@ -12,7 +12,8 @@ use mailrook_mime::{
     PREVIEW_BODY_BYTES_MAX, PartRef, body_range, part_preview, preview_candidates,
 };
 use mailrook_store_api::{
-    BODY_READ_MAX, BodyReadAhead, DetailHead, ParsedMessageDetail, StoreError, shard::MessageDetail,
+    BODY_READ_MAX, BodyReadAhead, DetailHead, DetailSummary, ParsedMessageDetail, StoreError,
+    shard::MessageDetail,
 };
 use mailrook_types::AccountId;
 
@@ -143,6 +144,7 @@ impl<'s> FetchedMessage<'s> {
             FetchItem::Rfc822 => Some(self.whole()),
             FetchItem::Rfc822Header => Some(self.header()?),
             FetchItem::Rfc822Text => Some(self.text()?),
+            FetchItem::Section { section, .. } if self.summarized_header(section).is_some() => None,
             FetchItem::Section {
                 section, partial, ..
             } => {
@@ -309,6 +311,16 @@ impl<'s> FetchedMessage<'s> {
         }
     }
 
+    /// Stored substitute for the body's header, if it has all fields that the section selects.
+    fn summarized_header(&self, section: &BodySection) -> Option<&'s [u8]> {
+        match &section.text {
+            SectionText::HeaderFields(names) if section.part.is_empty() => {
+                DetailSummary::of(self.stored_detail).header_with(names.as_slice())
+            }
+            _ => None,
+        }
+    }
+
     /// Reads the selected header fields, followed by an empty line; `None` if the part does not
     /// exist.
     pub(super) async fn header_fields(
@@ -324,7 +336,10 @@ impl<'s> FetchedMessage<'s> {
             start: 0,
             length: u64::from(HEADER_READ_MAX),
         });
-        let header = self.bytes(span).await?;
+        let header = match self.summarized_header(section) {
+            Some(fields) => [self.prefix, fields].concat(),
+            None => self.bytes(span).await?,
+        };
         Ok(Some(mailrook_mime::select_header_fields(
             &header, names, not,
         )))

@@ -2,6 +2,7 @@
 
 use std::{
     collections::HashSet,
+    ops::Range,
     sync::atomic::{AtomicU64, Ordering},
 };
 
@@ -10,14 +11,15 @@ use mailrook_jmap::{
     Arguments, CallContext, GetArguments, GetResponse, Id, Invocation, MethodError,
     MethodErrorType, UtcDate,
 };
-use mailrook_store_api::{StoreError, shard::EmailRecord};
-use mailrook_types::{AccountId, MessageId};
+use mailrook_store_api::{DetailSummary, StoreError, shard::EmailRecord};
+use mailrook_types::{AccountId, BlobHash, MessageId};
 use serde_json::{Map, Value, json};
 use tokio::sync::Semaphore;
 
 use super::{
     body_ranges::BodyRanges,
     decode_detail,
+    decoded_size::count_base64,
     fields::{EmailFields, EmailProperty},
     message::Message,
 };
@@ -136,6 +138,7 @@ impl EmailReader<'_> {
         let detail = decode_detail(stored).map_err(store_error)?;
         let blob = BlobId::message(email.message);
         let mut message = Message::stored(blob, stored.prefix.clone(), detail);
+        message.use_summary(DetailSummary::of(&stored.detail), self.fields);
         let ranges = message.plan(self.fields).merge(stored.body_size);
         let len: usize = ranges.iter().map(ExactSizeIterator::len).sum();
         let all = self.body_bytes.fetch_add(len as u64, Ordering::Relaxed) + len as u64;
@@ -144,26 +147,22 @@ impl EmailReader<'_> {
             return Err(MethodError::new(MethodErrorType::RequestTooLarge, text));
         }
         let store = &*self.methods.store;
-        let mut body = BodyRanges::default();
-        for range in ranges {
-            match read_range(store, self.account, stored.hash, range.clone()).await {
-                Ok(bytes) => body.push(range.start, bytes),
-                // The email may have been destroyed: its body is deleted some time later.
-                Err(error @ StoreError::Internal(_)) => {
-                    let message = vec![email.message];
-                    let found = store
-                        .emails(self.account, message, false)
-                        .await
-                        .map_err(store_error)?;
-                    return match found.is_some_and(|found| !found.is_empty()) {
-                        true => Err(store_error(error)),
-                        false => Ok(None),
-                    };
-                }
-                Err(error) => return Err(store_error(error)),
+        match self.read_body(&mut message, stored.hash, ranges).await {
+            Ok(()) => {}
+            // The email may have been destroyed: its body is deleted some time later.
+            Err(error @ StoreError::Internal(_)) => {
+                let message = vec![email.message];
+                let found = store
+                    .emails(self.account, message, false)
+                    .await
+                    .map_err(store_error)?;
+                return match found.is_some_and(|found| !found.is_empty()) {
+                    true => Err(store_error(error)),
+                    false => Ok(None),
+                };
             }
+            Err(error) => return Err(store_error(error)),
         }
-        message.set_body(body);
         if len <= INLINE_MAX {
             message.write(self.fields, &mut object);
             tokio::task::yield_now().await;
@@ -181,6 +180,28 @@ impl EmailReader<'_> {
             )))
         };
         write.await.map(Some).map_err(failed)
+    }
+
+    /// Supplies a message with these ranges of its body, and with the part sizes that it lacks.
+    async fn read_body(
+        &self,
+        message: &mut Message,
+        hash: BlobHash,
+        ranges: Vec<Range<u32>>,
+    ) -> Result<(), StoreError> {
+        let store = &*self.methods.store;
+        for range in message.uncounted_parts(self.fields) {
+            let _permit = self.decoding.acquire().await;
+            let size = count_base64(store, self.account, hash, range.clone()).await?;
+            message.set_part_size(range.start, size);
+        }
+        let mut body = BodyRanges::default();
+        for range in ranges {
+            let bytes = read_range(store, self.account, hash, range.clone()).await?;
+            body.push(range.start, bytes);
+        }
+        message.set_body(body);
+        Ok(())
     }
 }
 

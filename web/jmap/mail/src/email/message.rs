@@ -1,19 +1,19 @@
 //! JMAP view of a message, built from its stored structure and only the bytes that a request needs.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, ops::Range};
 
 use mailrook_mime::{
     PREVIEW_BODY_BYTES_MAX, SentDate, body_range, header_range, parse_message, parse_message_ids,
     part_preview, preview_candidates, read_part_text,
 };
-use mailrook_store_api::ParsedMessageDetail;
+use mailrook_store_api::{DetailSummary, ParsedMessageDetail};
 use mailrook_types::{BodyPart, Envelope, HeaderAddress};
 use serde_json::{Map, Value, json};
 
 use super::{
     body_lists::BodyLists,
     body_ranges::{BodyRanges, RangePlan},
-    decoded_size::{part_size, plan_part_size},
+    decoded_size::PartSizes,
     fields::{BodyProperty, EmailFields, EmailProperty},
     part::{NumberedPart, headers_value},
 };
@@ -40,6 +40,9 @@ pub(crate) struct Message {
     sent: Option<SentDate>,
     preview: Option<String>,
     references: Option<Vec<Box<[u8]>>>,
+    /// Stored substitute for the header, if it has all fields that the request needs.
+    summarized_header: Option<Vec<u8>>,
+    sizes: PartSizes,
     body: BodyRanges,
 }
 
@@ -54,6 +57,8 @@ impl Message {
             sent: detail.sent,
             preview: detail.preview,
             references: detail.references,
+            summarized_header: None,
+            sizes: PartSizes::default(),
             body: BodyRanges::default(),
         }
     }
@@ -69,39 +74,48 @@ impl Message {
             sent: parsed.sent_date,
             preview: Some(parsed.preview),
             references: Some(parsed.threading.references),
+            summarized_header: None,
+            sizes: PartSizes::default(),
             body: BodyRanges::whole(raw),
         }
+    }
+
+    /// Takes as much as possible of what `fields` need from the stored summary.
+    pub(crate) fn use_summary(&mut self, summary: DetailSummary<'_>, fields: &EmailFields) {
+        self.sizes.0.extend(summary.part_sizes());
+        let header_len = self.prefix.len() + header_range(&self.structure).len();
+        if !self.needs_header(fields) || header_len > LONG_HEADER {
+            return;
+        }
+        let mut names = vec!["Sender", "Reply-To", "References"];
+        for (_, property) in &fields.properties {
+            match property {
+                EmailProperty::Headers => return,
+                EmailProperty::Header(property) => names.push(&property.field),
+                _ => {}
+            }
+        }
+        self.summarized_header = summary.header_with(names.as_slice()).map(<[u8]>::to_vec);
     }
 
     /// Ranges of the body that `fields` need.
     pub(crate) fn plan(&self, fields: &EmailFields) -> RangePlan {
         let mut plan = RangePlan::default();
-        if self.needs_header(fields) {
+        if self.needs_header(fields) && self.summarized_header.is_none() {
             plan.add(header_range(&self.structure));
         }
-        let root = NumberedPart::root(&self.structure);
         if self.preview.is_none() && fields.has_any(&[EmailProperty::Preview]) {
             for part in preview_candidates(&self.structure) {
                 let range = body_range(part);
                 plan.add(range.start..range.end.min(range.start + PREVIEW_BODY_BYTES_MAX));
             }
         }
-        let has_parts = [
-            EmailProperty::BodyStructure,
-            EmailProperty::TextBody,
-            EmailProperty::HtmlBody,
-            EmailProperty::Attachments,
-        ];
-        if fields.has_any(&has_parts) {
-            for part in root.leaves() {
-                for (_, property) in &fields.body_properties {
-                    match property {
-                        BodyProperty::Size => plan_part_size(part.part, &mut plan),
-                        BodyProperty::Headers | BodyProperty::Header(_) => {
-                            plan.add(header_range(part.part));
-                        }
-                        _ => {}
-                    }
+        for part in self.described_parts(fields) {
+            for (_, property) in &fields.body_properties {
+                match property {
+                    BodyProperty::Size => self.sizes.plan(part, &mut plan),
+                    BodyProperty::Headers | BodyProperty::Header(_) => plan.add(header_range(part)),
+                    _ => {}
                 }
             }
         }
@@ -123,6 +137,53 @@ impl Message {
     /// Supplies the bytes that [`Message::plan`] requested.
     pub(crate) fn set_body(&mut self, body: BodyRanges) {
         self.body = body;
+    }
+
+    /// Bodies of the large base64 parts whose sizes `fields` need, but that are not stored.
+    pub(crate) fn uncounted_parts(&self, fields: &EmailFields) -> Vec<Range<u32>> {
+        let mut properties = fields.body_properties.iter();
+        if !properties.any(|(_, property)| matches!(property, BodyProperty::Size)) {
+            return Vec::new();
+        }
+        let parts = self.described_parts(fields).into_iter();
+        let parts = parts.filter(|part| self.sizes.needs_count(part));
+        parts.map(|part| part.body_start..part.body_end).collect()
+    }
+
+    /// Supplies the size of one of the [`Message::uncounted_parts`].
+    pub(crate) fn set_part_size(&mut self, body_start: u32, size: u64) {
+        self.sizes.0.insert(body_start, size);
+    }
+
+    /// Parts whose body properties are requested.
+    fn described_parts(&self, fields: &EmailFields) -> Vec<&BodyPart> {
+        let root = NumberedPart::root(&self.structure);
+        let mut parts: Vec<&BodyPart> = Vec::new();
+        if fields.has_any(&[EmailProperty::BodyStructure]) {
+            let mut pending = vec![root];
+            while let Some(part) = pending.pop() {
+                pending.extend(part.children());
+                parts.push(part.part);
+            }
+        } else if fields.has_any(&[
+            EmailProperty::TextBody,
+            EmailProperty::HtmlBody,
+            EmailProperty::Attachments,
+        ]) {
+            let lists = BodyLists::new(root);
+            for (property, list) in [
+                (EmailProperty::TextBody, lists.text),
+                (EmailProperty::HtmlBody, lists.html),
+                (EmailProperty::Attachments, lists.attachments),
+            ] {
+                if fields.has_any(&[property]) {
+                    parts.extend(list.iter().map(|part| part.part));
+                }
+            }
+            parts.sort_by_key(|part| part.body_start);
+            parts.dedup_by_key(|part| part.body_start);
+        }
+        parts
     }
 
     /// True if the stored envelope is ambiguous. It substitutes the author for a missing `Sender`
@@ -228,9 +289,10 @@ impl Message {
         }
     }
 
-    /// Returns the message's header, if it was read.
+    /// Returns the message's header if it was read, or else its stored substitute.
     fn header(&self) -> Vec<u8> {
         let own = self.body.get(header_range(&self.structure));
+        let own = own.or(self.summarized_header.as_deref());
         own.map_or_else(Vec::new, |own| [&self.prefix, own].concat())
     }
 
@@ -279,7 +341,7 @@ impl Message {
                 BodyProperty::BlobId if is_multipart => Value::Null,
                 BodyProperty::BlobId => json!(self.blob.part(&part.id)),
                 BodyProperty::Size if is_multipart => json!(0),
-                BodyProperty::Size => json!(part_size(part.part, &self.body)),
+                BodyProperty::Size => json!(self.sizes.get(part.part, &self.body)),
                 BodyProperty::Headers => headers_value(header()),
                 BodyProperty::Header(property) => property.value(header()),
                 BodyProperty::Name => json!(part.name()),

@@ -4,6 +4,7 @@ mod bad_input;
 mod changes;
 mod clients;
 mod emails;
+mod listings;
 mod mailboxes;
 mod queries;
 mod rfc_examples;
