@@ -140,6 +140,7 @@ features! {
     Readback = 15, "reading a mailbox in the call that changes it";
     DetailSummaries = 15, "listing header fields without reading bodies";
     FollowerQueries = 15, "confirming the leader's term with a query";
+    BodyRanges = 15, "reading a range of a body from another node";
 }
 
 impl Feature {

@@ -12,6 +12,7 @@
 
 mod adoption;
 mod body_read_ahead;
+mod bulk_pool;
 mod busy_wait;
 mod calls;
 mod chunk_codec;
@@ -61,10 +62,13 @@ mod uploaded_files;
 mod word_index;
 
 pub use adoption::AdoptionRequest;
-pub use body_read_ahead::BodyReadAhead;
+pub use body_read_ahead::{BodyPrefetcher, BodyReadAhead};
+pub use bulk_pool::BulkPool;
 pub use busy_wait::{clamp_busy_wait, with_busy_wait_limit};
 pub use calls::{DirectoryCalls, MailstoreCalls, PendingCall, PendingOperation, QueueCalls};
-pub use chunk_codec::{copy_body_range, decompress_chunk, to_legacy_chunk};
+pub use chunk_codec::{
+    ATTACHMENT_LEN_MIN, copy_body_range, decode_body_range, decompress_chunk, to_legacy_chunk,
+};
 pub use cluster_broadcast::ClusterBroadcast;
 pub use contacts::batch_card_writes;
 pub use detail_head::{DetailHead, StoredAddresses};

@@ -1,6 +1,6 @@
 //! Access to the accounts' mail.
 
-use std::{ops::Range, sync::Arc};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -21,8 +21,9 @@ use mailrook_types::{
 use tokio::sync::watch;
 
 use crate::{
-    AdoptionRequest, MailstoreCalls, OperationTracker, PreparedMessage, SearchIndex, StoreError,
-    StoreFuture, TransmissionBegin,
+    AdoptionRequest, AttachmentTexts, BodyPrefetcher, BulkPool, MailstoreCalls, OperationTracker,
+    PreparedMessage, Readback, SearchIndex, StoreError, StoreFuture, TransmissionBegin,
+    WordMatches,
 };
 
 /// Mail of all accounts of the cluster. A change is committed when its call returns; a read
@@ -40,6 +41,18 @@ pub trait Mailstore: Send + Sync + 'static {
         account: AccountId,
         change: AccountOperation,
     ) -> StoreFuture<'a, Result<AccountOperationReply, CommandRefusal>>;
+
+    /// Like [`Mailstore::execute_operation`]. Also answers the queries of the [`Readback`] if that
+    /// saves calls to another node.
+    fn execute_with_readback<'a>(
+        &'a self,
+        sequence: &'a mut OperationTracker,
+        account: AccountId,
+        change: AccountOperation,
+        _readback: &'a mut Readback,
+    ) -> StoreFuture<'a, Result<AccountOperationReply, CommandRefusal>> {
+        self.execute_operation(sequence, account, change)
+    }
 
     /// Appends messages to a mailbox: all or none.
     fn append<'a>(
@@ -134,15 +147,14 @@ pub trait Mailstore: Send + Sync + 'static {
         end: u32,
     ) -> StoreFuture<'_, Bytes>;
 
-    /// Starts reading ranges of bodies, each within one chunk, from a local replica on another
-    /// thread. The future returns the bytes of each range before the first that cannot be read.
-    /// Returns `None` if there is no local replica, or no idle thread.
-    fn prefetch_bodies(
-        &self,
-        _account: AccountId,
-        _ranges: Vec<(BlobHash, Range<u32>)>,
-    ) -> Option<BoxFuture<'static, Vec<Bytes>>> {
+    /// Returns a prefetcher for one download; `None` if the store cannot prefetch.
+    fn body_prefetcher(&self, _account: AccountId) -> Option<Box<dyn BodyPrefetcher>> {
         None
+    }
+
+    /// Threads for bulk computation in this process. The default shares them with nobody.
+    fn bulk_pool(&self) -> BulkPool {
+        BulkPool::default()
     }
 
     /// Memory for the messages in flight in this process.
@@ -150,6 +162,26 @@ pub trait Mailstore: Send + Sync + 'static {
 
     /// Search index of this process.
     fn search_index(&self) -> &SearchIndex;
+
+    /// Looks up keywords in a replica's word index. `newest` is the newest message that the caller
+    /// knows. The caller scans the messages that the result does not decide.
+    fn find_words(
+        &self,
+        _account: AccountId,
+        _newest: MessageId,
+        _keywords: Vec<mailrook_search_text::Keyword>,
+    ) -> BoxFuture<'_, WordMatches> {
+        Box::pin(std::future::ready(WordMatches::default()))
+    }
+
+    /// Returns the text that the word index has extracted from a message's documents.
+    fn attachment_texts(
+        &self,
+        _account: AccountId,
+        _message: MessageId,
+    ) -> BoxFuture<'_, AttachmentTexts> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
 
     /// Subscribes to changes of an account.
     fn watch_account(&self, account: AccountId) -> StoreFuture<'_, AccountWatch>;

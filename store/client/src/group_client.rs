@@ -4,7 +4,11 @@
 mod busy_leader;
 mod chunk_salvage;
 mod covered_reads;
+mod follower_query;
+mod local_reads;
+mod readback;
 mod upload_limit;
+pub(crate) mod word_lookup;
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -191,11 +195,8 @@ impl GroupClient {
         if let Some(answer) = read_local_chunks(self, shard, query).await {
             return Ok(answer);
         }
-        // Log time decides about expiries: this machine's clock may be wrong.
-        let here = |group| async move { answer_shard_query(self, &group, query).await };
-        let there = || wire::encode_request(shard, StoreRequestKind::Query, &query.encode());
-        self.query_leader(shard, here, there, ShardAnswer::decode)
-            .await
+        let read = self.query_shard_leader(shard, query, CallEffect::EndsSharing);
+        Ok(read.await?.0)
     }
 
     /// Returns a shard's log time, which determines when its data expires.
@@ -514,8 +515,10 @@ pub(crate) async fn answer_shard_query(
     query: &ShardQuery,
 ) -> Result<Result<ShardAnswer, KvError>, GroupError> {
     // A follower must refuse, or the caller would mistake it for the leader.
-    if matches!(query, ShardQuery::Chunks { .. })
-        && group.status().role == RaftRole::Leader
+    if matches!(
+        query,
+        ShardQuery::Chunks { .. } | ShardQuery::BodyRange { .. }
+    ) && group.status().role == RaftRole::Leader
         && let Some(answer) = read_local_chunks(calls, group.shard(), query).await
     {
         return Ok(Ok(answer));
@@ -547,7 +550,10 @@ async fn read_local_chunks(
     shard: ShardId,
     query: &ShardQuery,
 ) -> Option<ShardAnswer> {
-    if !matches!(query, ShardQuery::Chunks { .. }) {
+    if !matches!(
+        query,
+        ShardQuery::Chunks { .. } | ShardQuery::BodyRange { .. }
+    ) {
         return None;
     }
     let replica = calls.local_replica(shard)?;

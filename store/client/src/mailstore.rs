@@ -1,25 +1,25 @@
 //! [`Mailstore`] of the client: operations on one account.
 
-use std::ops::Range;
-
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_mailbox::{
     AccountCommand, AccountOperation, AccountOperationCall, AccountOperationReply, AppendResult,
-    BodyChunk, CommandRefusal, DeliveryAckConfirmation, DeliveryOutcome, MailboxRef,
-    MaildropLockCommand, ReplacementMessage, ShardAnswer, ShardQuery, account_operation,
+    CommandRefusal, DeliveryAckConfirmation, DeliveryOutcome, MailboxRef, MaildropLockCommand,
+    ReplacementMessage, ShardAnswer, ShardQuery, account_operation,
     limits::{CARD_BATCH_BYTES_MAX, CARD_BATCH_MAX},
-    shard_command, shard_query,
+    shard_command,
 };
 use mailrook_store_api::{
-    AccountWatch, AdoptionRequest, AppendRequest, BODY_READ_MAX, DeliveryRequest,
+    AccountWatch, AdoptionRequest, AppendRequest, BodyPrefetcher, BulkPool, DeliveryRequest,
     MaildropLockOutcome, Mailstore, MessageLocation, OperationFingerprint, OperationTracker,
-    PreparedActions, RestoreRequest, SearchIndex, StoreError, StoreFuture, budget::MemoryPool,
-    copy_body_range,
+    PreparedActions, Readback, RestoreRequest, SearchIndex, StoreError, StoreFuture,
+    budget::MemoryPool,
 };
-use mailrook_types::{AccountId, BlobHash, Call, Feature, OperationId, UidSet};
+use mailrook_types::{AccountId, BlobHash, Call, Feature, MessageId, OperationId, UidSet};
 
-use crate::{StoreClient, account_load::answer_bytes, upload::StoredMessageParts};
+use crate::{
+    StoreClient, account_load::answer_bytes, body_prefetch::Download, upload::StoredMessageParts,
+};
 
 /// Maximum attempts per command. After each refusal, the client supplies the missing body or
 /// account; three refusals indicate a different problem.
@@ -36,6 +36,7 @@ impl StoreClient {
         sequence: &mut OperationTracker,
         account: AccountId,
         change: AccountOperation,
+        readback: &mut Readback,
     ) -> Result<Result<AccountOperationReply, CommandRefusal>, StoreError> {
         if let AccountOperation::Sieve(operation) = change {
             return self.change_sieve(sequence, account, operation).await;
@@ -47,9 +48,13 @@ impl StoreClient {
         if let Some(reply) = self.reply_if_no_op(sequence, account, &change).await {
             return Ok(Ok(reply));
         }
-        let outcome = self.attempt_change(sequence, account, &change).await?;
+        let outcome = self
+            .attempt_change(sequence, account, &change, readback)
+            .await?;
         if self.reclaim_keywords(sequence, account, &outcome).await {
-            return self.attempt_change(sequence, account, &change).await;
+            return self
+                .attempt_change(sequence, account, &change, readback)
+                .await;
         }
         Ok(outcome)
     }
@@ -60,17 +65,18 @@ impl StoreClient {
         sequence: &mut OperationTracker,
         account: AccountId,
         change: &AccountOperation,
+        readback: &mut Readback,
     ) -> Result<Result<AccountOperationReply, CommandRefusal>, StoreError> {
         let Some(intent) = OperationFingerprint::from_operation(account, change) else {
             let op = sequence.begin_operation();
             return self
-                .send_change(sequence, op, account, change.clone())
+                .send_with_readback(sequence, op, account, change.clone(), readback)
                 .await;
         };
         loop {
             let begun = sequence.begin_or_resume(intent);
             let outcome = self
-                .send_change(sequence, begun.op, account, change.clone())
+                .send_with_readback(sequence, begun.op, account, change.clone(), readback)
                 .await?;
             if !begun.should_retry_as_new(&outcome) {
                 return Ok(outcome);
@@ -108,6 +114,19 @@ impl StoreClient {
         account: AccountId,
         change: AccountOperation,
     ) -> Result<Result<AccountOperationReply, CommandRefusal>, StoreError> {
+        let mut readback = Readback::default();
+        self.send_with_readback(sequence, op, account, change, &mut readback)
+            .await
+    }
+
+    async fn send_with_readback(
+        &self,
+        sequence: &mut OperationTracker,
+        op: OperationId,
+        account: AccountId,
+        change: AccountOperation,
+        readback: &mut Readback,
+    ) -> Result<Result<AccountOperationReply, CommandRefusal>, StoreError> {
         let call = shard_command::account(AccountCommand {
             account,
             op,
@@ -119,7 +138,7 @@ impl StoreClient {
                 sequence.mark_answered(op);
                 return Ok(Err(CommandRefusal::NoSuchAccount));
             };
-            match self.inner.groups.write_shard(shard, &call).await? {
+            match self.write_and_read(shard, &call, readback).await? {
                 // The reply cache moves with the account, so the same operation ID is valid on the
                 // new shard.
                 Err(CommandRefusal::AccountNotHere) => {
@@ -338,43 +357,6 @@ impl StoreClient {
         }
         Err(account_missing_on_shard())
     }
-
-    async fn body_now(
-        &self,
-        account: AccountId,
-        hash: BlobHash,
-        start: u32,
-        end: u32,
-    ) -> Result<Bytes, StoreError> {
-        let end = end.min(start.saturating_add(BODY_READ_MAX));
-        if start >= end {
-            return Ok(Bytes::new());
-        }
-        let chunk_len = BodyChunk::RAW_LEN as u32;
-        let first = start / chunk_len;
-        let count = end.div_ceil(chunk_len) - first;
-        let Call {
-            request: query,
-            decoder,
-        } = shard_query::chunks(hash, first, count);
-        let mut answer = self.query_now(account, query.clone()).await?;
-        if answer == ShardAnswer::NoSuchBody {
-            // Bodies belong to no account, so the shard cannot report that the account has moved.
-            self.wait_for_moved_account(account, &mut self.begin_move_wait())
-                .await?;
-            answer = self.query_now(account, query.clone()).await?;
-        }
-        if let (ShardAnswer::NoSuchBody, Some(before)) =
-            (&answer, self.inner.placement.previous_shard(account))
-        {
-            // The message was removed while it was read, before the account moved.
-            answer = self.inner.groups.shard_query(before, &query).await?;
-        }
-        let Some(chunks) = decoder.decode(answer)? else {
-            return Err(StoreError::Internal(format!("body {hash} does not exist")));
-        };
-        copy_body_range(chunks, first, start, end).map(Bytes::from)
-    }
 }
 
 /// Error for an account that is in the directory but persistently missing on its shard. This must
@@ -396,7 +378,22 @@ impl Mailstore for StoreClient {
         account: AccountId,
         change: AccountOperation,
     ) -> StoreFuture<'a, Result<AccountOperationReply, CommandRefusal>> {
-        self.change_now(sequence, account, change).boxed()
+        async move {
+            let mut readback = Readback::default();
+            self.change_now(sequence, account, change, &mut readback)
+                .await
+        }
+        .boxed()
+    }
+
+    fn execute_with_readback<'a>(
+        &'a self,
+        sequence: &'a mut OperationTracker,
+        account: AccountId,
+        change: AccountOperation,
+        readback: &'a mut Readback,
+    ) -> StoreFuture<'a, Result<AccountOperationReply, CommandRefusal>> {
+        self.change_now(sequence, account, change, readback).boxed()
     }
 
     fn append<'a>(
@@ -486,15 +483,16 @@ impl Mailstore for StoreClient {
         start: u32,
         end: u32,
     ) -> StoreFuture<'_, Bytes> {
+self.count_body_read();
         self.body_now(account, hash, start, end).boxed()
     }
 
-    fn prefetch_bodies(
-        &self,
-        account: AccountId,
-        ranges: Vec<(BlobHash, Range<u32>)>,
-    ) -> Option<BoxFuture<'static, Vec<Bytes>>> {
-        self.prefetch_now(account, ranges)
+    fn body_prefetcher(&self, account: AccountId) -> Option<Box<dyn BodyPrefetcher>> {
+        Some(Box::new(Download::new(self.clone(), account)))
+    }
+
+    fn bulk_pool(&self) -> BulkPool {
+        self.inner.bulk_pool.clone()
     }
 
     fn memory_pool(&self) -> &MemoryPool {
@@ -503,6 +501,14 @@ impl Mailstore for StoreClient {
 
     fn search_index(&self) -> &SearchIndex {
         &self.inner.search_index
+    }
+
+    fn find_words(&self, account: AccountId, newest: MessageId, keywords: Vec<mailrook_search_text::Keyword>) -> BoxFuture<'_, WordMatches> {
+        self.find_words_now(account, newest, keywords).map(Option::unwrap_or_default).boxed()
+    }
+
+    fn attachment_texts(&self, account: AccountId, message: MessageId) -> BoxFuture<'_, AttachmentTexts> {
+        self.attachment_texts_now(account, message).map(Option::unwrap_or_default).boxed()
     }
 
     fn watch_account(&self, account: AccountId) -> StoreFuture<'_, AccountWatch> {

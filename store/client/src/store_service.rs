@@ -15,7 +15,7 @@ use crate::{
     StoreClient,
     change_stream::serve_changes,
     group_client::{answer_meta_query, answer_shard_query},
-    wire::{BUSY_PROBE, GroupFailure, StoreRequestKind, decode_request, encode_reply},
+    wire::{BUSY_PROBE, WORD_LOOKUP, GroupFailure, StoreRequestKind, decode_request, encode_reply},
 };
 
 struct StoreHandler(StoreClient);
@@ -26,7 +26,7 @@ impl StoreClient {
         Arc::new(StoreHandler(self.clone()))
     }
 
-    async fn handle_request(&self, request: Bytes) -> Result<Bytes, GroupFailure> {
+    async fn handle_request(&self, from: NodeId, request: Bytes) -> Result<Bytes, GroupFailure> {
         let (shard, kind, body) = decode_request(request)?;
         let Some(group) = self.inner.groups.local_replica(shard) else {
             if kind == StoreRequestKind::Lease {
@@ -43,6 +43,9 @@ impl StoreClient {
                 true => Ok(body),
                 false => Ok(Bytes::new()),
             },
+            StoreRequestKind::Time if body.starts_with(WORD_LOOKUP) => {
+                Ok(Box::pin(self.serve_word_lookup(shard, &body)).await.unwrap_or_default())
+            }
             StoreRequestKind::Time if !body.is_empty() => {
                 self.inner.groups.serve_upload_check(shard, &body)
             }
@@ -63,11 +66,21 @@ impl StoreClient {
             }
             StoreRequestKind::Query => {
                 let query = ShardQuery::decode(&body).map_err(internal)?;
+if matches!(query, ShardQuery::Chunks { .. }) { self.count_body_read(); }
                 let answer = answer_shard_query(&self.inner.groups, &group, &query).await?;
                 Ok(answer.map_err(internal)?.encode().into())
             }
             StoreRequestKind::CoveredQuery => {
                 self.inner.groups.serve_covered_query(&group, body).await
+            }
+            StoreRequestKind::ProposeAndRead => {
+                self.inner.groups.serve_readback(&group, &body).await
+            }
+            StoreRequestKind::FollowerQuery => {
+                self.inner
+                    .groups
+                    .serve_follower_query(&group, from, &body)
+                    .await
             }
             StoreRequestKind::InspectChunk => {
                 self.inner.groups.serve_inspection(&group, &body).await
@@ -97,11 +110,11 @@ fn internal(error: impl std::fmt::Display) -> GroupFailure {
 impl NodeRequestHandler for StoreHandler {
     fn handle_request(
         &self,
-        _from: NodeId,
+        from: NodeId,
         request: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, NodeRequestError>> {
         let client = self.0.clone();
-        async move { Ok(encode_reply(client.handle_request(request).await)) }.boxed()
+        async move { Ok(encode_reply(client.handle_request(from, request).await)) }.boxed()
     }
 
     fn handle_stream(

@@ -27,6 +27,9 @@ const OVERLOADED: &str = "the shard is overloaded";
 /// the answer if it is. Older versions ignore the body and return the time, which counts as "no".
 pub(crate) const BUSY_PROBE: &[u8] = b"busy";
 
+/// Start of the body of a [`StoreRequestKind::Time`] request for the word index, and of its answer.
+pub(crate) const WORD_LOOKUP: &[u8] = b"words1";
+
 // Answers of maximum size fit a message.
 const _: () = assert!(ANSWER_BYTES_MAX <= ITEM_BYTES_MAX / 2);
 
@@ -36,7 +39,7 @@ pub(crate) enum StoreRequestKind {
     Propose,
     /// Query to answer after a read barrier.
     Query,
-    /// Request for the group's log time or, with a body, for an account's upload limit.
+    /// Request for the group's log time or, with a body, for an account's upload limit or words.
     Time,
     /// Request for a stream of the group's changes.
     Watch,
@@ -46,10 +49,14 @@ pub(crate) enum StoreRequestKind {
     CoveredQuery,
     /// Read of a chunk on this very replica, leader or not. Since feature level 15.
     InspectChunk,
+    /// Shard command, and queries to answer after its commit. Since feature level 15.
+    ProposeAndRead,
+    /// Shard query with which a follower confirms the leader's term. Since feature level 15.
+    FollowerQuery,
 }
 
 impl StoreRequestKind {
-    const ALL: [StoreRequestKind; 7] = [
+    const ALL: [StoreRequestKind; 9] = [
         StoreRequestKind::Propose,
         StoreRequestKind::Query,
         StoreRequestKind::Time,
@@ -57,6 +64,8 @@ impl StoreRequestKind {
         StoreRequestKind::Lease,
         StoreRequestKind::CoveredQuery,
         StoreRequestKind::InspectChunk,
+        StoreRequestKind::ProposeAndRead,
+        StoreRequestKind::FollowerQuery,
     ];
 }
 
@@ -302,7 +311,7 @@ mod tests {
     fn an_unreadable_message_is_an_error() {
         assert!(decode_request(Bytes::from_static(b"\x01\0")).is_err());
         assert!(decode_request(Bytes::from_static(b"\x02\0\0\0\0\0")).is_err());
-        assert!(decode_request(Bytes::from_static(b"\x01\0\0\0\0\x09")).is_err());
+        assert!(decode_request(Bytes::from_static(b"\x01\0\0\0\0\xff")).is_err());
         for bytes in [&b""[..], b"\x01", b"\x02\0", b"\x01\x07", b"\x01\x01\xff"] {
             assert!(decode_reply(Bytes::copy_from_slice(bytes)).is_err());
         }

@@ -1,0 +1,137 @@
+//! A command and the queries that follow it, in one call to the leader. The commit takes the place of
+//! their read barrier. The log entry and the cached reply are those of the command alone.
+//!
+//! The body of a [`StoreRequestKind::ProposeAndRead`] is a record of the encoded command and the
+//! queries. Its answer is a record of the encoded reply and the answers.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::FutureExt;
+use mailrook_cluster::ConsensusGroup;
+use mailrook_kv::{ANSWER_BYTES_MAX, decode, encode};
+use mailrook_mailbox::{ShardAnswer, ShardCommandCall, ShardQuery, ShardReply, execute_query};
+use mailrook_store_api::{Readback, StoreError};
+use mailrook_types::{Feature, ShardId};
+use tokio::time::timeout;
+
+use super::{AttemptError, CallEffect, GroupClient, internal};
+use crate::{
+    StoreClient,
+    group_routes::CallTarget,
+    read_offload::is_long_query,
+    wire::{self, GroupFailure, StoreRequestKind},
+};
+
+/// Time after which a committed command is acknowledged without the answers, well before its caller
+/// would send it again.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+type ReadbackRequest = (Vec<u8>, Vec<ShardQuery>);
+type ReadbackReply = (Vec<u8>, Vec<ShardAnswer>);
+
+impl StoreClient {
+    /// Sends a command to a shard. A leader on another node also answers the readback.
+    pub(crate) async fn write_and_read<T>(
+        &self,
+        shard: ShardId,
+        call: &ShardCommandCall<T>,
+        readback: &mut Readback,
+    ) -> Result<T, StoreError> {
+        let groups = &self.inner.groups;
+        readback.answers.clear();
+        if readback.queries.is_empty()
+            || groups.remote_leader(shard).is_none()
+            || !self.has_reached(Feature::Readback)
+        {
+            return groups.write_shard(shard, call).await;
+        }
+        groups
+            .check_sendable(call.request.required_feature())
+            .await?;
+        let request = (call.request.encode(), readback.queries.clone());
+        // Boxed, so that the future of every other write does not grow.
+        let (reply, answers) = groups.propose_and_read(shard, &request).boxed().await?;
+        readback.answers = answers;
+        let reply = ShardReply::decode(&reply).map_err(internal)?;
+        Ok(call.decoder.decode(reply)?)
+    }
+}
+
+impl GroupClient {
+    /// Answers a [`StoreRequestKind::ProposeAndRead`]. A failed read does not fail the command.
+    pub(crate) async fn serve_readback(
+        &self,
+        group: &Arc<dyn ConsensusGroup>,
+        body: &[u8],
+    ) -> Result<Bytes, GroupFailure> {
+        let (command, queries) = decode::<ReadbackRequest>(body).map_err(undecodable)?;
+        let reply = group.propose(command.into()).await?.to_vec();
+        let answers = timeout(READ_TIMEOUT, self.read_back(group, &queries)).await;
+        let mut reply: ReadbackReply = (reply, answers.ok().flatten().unwrap_or_default());
+        let encoded = encode(&reply);
+        if encoded.len() <= ANSWER_BYTES_MAX {
+            return Ok(encoded.into());
+        }
+        reply.1.clear();
+        Ok(encode(&reply).into())
+    }
+
+    async fn read_back(
+        &self,
+        group: &Arc<dyn ConsensusGroup>,
+        queries: &[ShardQuery],
+    ) -> Option<Vec<ShardAnswer>> {
+        let mut answers = Vec::new();
+        for query in queries {
+            let answer = self
+                .reads
+                .query(group, query, is_long_query(query), execute_query);
+            answers.push(answer.await.ok()?.ok()?);
+        }
+        Some(answers)
+    }
+
+    async fn propose_and_read(
+        &self,
+        shard: ShardId,
+        request: &ReadbackRequest,
+    ) -> Result<ReadbackReply, StoreError> {
+        let attempt = |target, _covered_term| async move {
+            match target {
+                CallTarget::Local(group) => {
+                    let reply = group.propose(request.0.clone().into()).await?;
+                    Ok((reply.to_vec(), Vec::new()))
+                }
+                CallTarget::Remote(node) => {
+                    let kind = StoreRequestKind::ProposeAndRead;
+                    let request = wire::encode_request(shard, kind, &encode(request));
+                    decode::<ReadbackReply>(&self.call(node, request).await?)
+                        .map_err(|error| AttemptError::Group(undecodable(error)))
+                }
+            }
+        };
+        self.retry_until_deadline(shard, CallEffect::ConfirmsLeader, attempt)
+            .await
+    }
+}
+
+fn undecodable(error: impl ToString) -> GroupFailure {
+    GroupFailure::Internal(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn readback_keeps_its_wire_format() {
+        let sample: &[u8] = b"\x02ab\0";
+        let request: ReadbackRequest = (b"ab".to_vec(), Vec::new());
+        assert_eq!(encode(&request), sample);
+        assert_eq!(
+            decode::<ReadbackReply>(sample).unwrap(),
+            (request.0, Vec::new())
+        );
+    }
+}
