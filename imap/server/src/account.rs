@@ -1,9 +1,12 @@
 //! The account that a session is logged in to, and the operations on it.
 
 use mailrook_store_api::{
-    AppendRequest, Mailstore, MessageLocation, OperationTracker, StoreError,
+    AppendRequest, Mailstore, MessageLocation, OperationTracker, Readback, StoreError,
     meta::AccountRecord,
-    shard::{AccountOperation, AccountOperationCall, AccountOperationReply, AppendResult},
+    shard::{
+        AccountOperation, AccountOperationCall, AccountOperationReply, AppendResult,
+        StoreFlagsResult,
+    },
 };
 use mailrook_types::{AccountId, Domain, MailboxId, ModSeq, Timestamp};
 use tokio::time::Instant;
@@ -115,6 +118,23 @@ impl LoggedInAccount {
         call: AccountOperationCall<T>,
     ) -> Result<T, CommandError> {
         let reply = self.apply_operation_to(store, owner, call.request).await?;
+        Ok(call.decoder.decode(reply).map_err(StoreError::from)?)
+    }
+
+    /// Changes flags in this or another account, exactly once.
+    pub(crate) async fn store_flags(
+        &mut self,
+        store: &dyn Mailstore,
+        owner: AccountId,
+        call: AccountOperationCall<StoreFlagsResult>,
+        readback: &mut Readback,
+    ) -> Result<StoreFlagsResult, CommandError> {
+        self.has_changes = true;
+        let sequence =
+            LoggedInAccount::open_operation_sequence(&mut self.operation_sequence, store).await?;
+        let reply = store
+            .execute_with_readback(sequence, owner, call.request, readback)
+            .await??;
         Ok(call.decoder.decode(reply).map_err(StoreError::from)?)
     }
 

@@ -11,7 +11,7 @@ use crate::command_result::{CommandError, MAILBOX_GONE};
 
 /// Number of changed messages held at a time: less than a megabyte. Small in tests, so that there
 /// are several pages.
-const PAGE: u32 = if cfg!(test) { 8 } else { 4096 };
+pub(crate) const CHANGES_PAGE: u32 = if cfg!(test) { 8 } else { 4096 };
 
 /// Reads the messages changed after a MODSEQ, in MODSEQ order.
 pub(crate) struct ChangedMessagePages {
@@ -63,22 +63,30 @@ impl ChangedMessagePages {
         &mut self,
         store: &dyn Mailstore,
     ) -> Result<Option<MailboxChanges>, CommandError> {
-        let (after, until) = match self.position {
-            PagePosition::Start => (None, None),
-            PagePosition::After { last, until } => (Some(last), Some(until)),
+        let after = match self.position {
+            PagePosition::Start => None,
+            PagePosition::After { last, .. } => Some(last),
             PagePosition::End => return Ok(None),
         };
-        let uids = self.uids.clone();
-        let mut page = store
-            .changes(self.account, self.mailbox, self.since, uids, (after, PAGE))
+        let (uids, range) = (self.uids.clone(), (after, CHANGES_PAGE));
+        let page = store
+            .changes(self.account, self.mailbox, self.since, uids, range)
             .await?
             .ok_or(MAILBOX_GONE)?;
-        let until = until.unwrap_or(page.status.highest_modseq);
+        Ok(Some(self.advance(page)))
+    }
+
+    /// Moves past the next page, which has been read, and returns it without the later changes.
+    pub(crate) fn advance(&mut self, mut page: MailboxChanges) -> MailboxChanges {
+        let until = match self.position {
+            PagePosition::After { until, .. } => until,
+            PagePosition::Start | PagePosition::End => page.status.highest_modseq,
+        };
         page.changed.retain(|entry| entry.modseq <= until);
         self.position = match page.next.filter(|last| last.modseq <= until) {
             Some(last) => PagePosition::After { last, until },
             None => PagePosition::End,
         };
-        Ok(Some(page))
+        page
     }
 }

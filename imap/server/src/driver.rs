@@ -320,19 +320,7 @@ impl ImapSession {
                 .account
                 .as_ref()
                 .is_some_and(LoggedInAccount::has_changed);
-            let result = self.send_changes_if_any(expunges).await;
-            let is_held = |selected: &SelectedMailbox| selected.mod_seq_before_expunges.is_some();
-            let is_behind = result.is_err() || self.selected.as_deref().is_some_and(is_held);
-            if self.enabled.qresync && is_behind {
-                // RFC 7162 §3.2: the client may have seen higher MODSEQs, and would otherwise never
-                // ask for the expunges that precede them.
-                self.send_mod_seq();
-            }
-            if result.is_err() && matches!(reply.code, Some(ImapResponseCode::HighestModSeq(_))) {
-                // RFC 7162 §3.2.7: with this code, the client would assume that it knows all
-                // changes up to that MODSEQ.
-                reply.code = None;
-            }
+            let result = self.settle_mod_seq(&mut reply, expunges).await;
             match result {
                 // The command's own result stands; the remaining changes are sent with the next
                 // command.

@@ -1,7 +1,9 @@
 //! Reports changes in the selected mailbox: changes by other sessions, and the session's own
 //! changes whose responses are derived from the mailbox state (RFC 9051 §7.5, §5.5).
 
+mod flag_write;
 mod mailbox_updates;
+mod mod_seq;
 mod notifications;
 mod watched_mailboxes;
 
@@ -9,9 +11,10 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use mailrook_imap_proto::writer::ImapResponseWriter;
-use mailrook_store_api::shard::{MailboxStatus, MessageIndexEntry};
+use mailrook_store_api::shard::{MailboxChanges, MailboxStatus, MessageIndexEntry};
 use mailrook_types::{ModSeq, SystemFlags, Uid, UidSet};
 
+pub(crate) use self::flag_write::FlagWrite;
 use self::mailbox_updates::MailboxUpdates;
 pub(crate) use self::notifications::{Notifications, wait_for_changes};
 use crate::{
@@ -38,6 +41,15 @@ impl ImapSession {
         &mut self,
         expunges: ExpungeReporting,
     ) -> Result<(), CommandError> {
+        let seen = self
+            .selected
+            .as_mut()
+            .and_then(|selected| selected.seen_write.take());
+        if let Some(mut write) = seen
+            && !self.skip_to_own_operation(write.result.modseq, true)
+        {
+            Box::pin(self.send_changes_after(&mut write, expunges)).await?;
+        }
         let wants_selected = self.wants_selected_changes();
         let is_notified = self.is_notified();
         let Some(selected) = self.selected.as_deref_mut() else {
@@ -50,16 +62,14 @@ impl ImapSession {
         if !own && !wants_selected {
             return Ok(());
         }
-        let has_unreported_expunges =
-            expunges == ExpungeReporting::Immediate && !selected.unreported_expunges.is_empty();
         if own
-            || has_unreported_expunges
+            || selected.sent_mod_seq > selected.known_mod_seq
             || selected.has_unreported_changes
             || selected.is_stale(is_notified)
         {
-            self.send_changes(expunges).await?;
+            return self.send_changes(expunges).await;
         }
-        Ok(())
+        self.send_expunges(expunges).await
     }
 
     /// Catches up with the selected mailbox without a read, if the reply to the session's own
@@ -89,21 +99,33 @@ impl ImapSession {
         &mut self,
         expunges: ExpungeReporting,
     ) -> Result<(), CommandError> {
-        let result = match self.send_mailbox_changes(expunges).await {
+        self.send_changes_from(None, expunges).await
+    }
+
+    /// Like [`ImapSession::send_changes`], with the first page if a write has returned it.
+    async fn send_changes_from(
+        &mut self,
+        first_page: Option<MailboxChanges>,
+        expunges: ExpungeReporting,
+    ) -> Result<(), CommandError> {
+        let result = match self.send_mailbox_changes(first_page, expunges).await {
             Ok(()) => self.fetch_new_messages().await,
             failed => failed,
         };
-        if matches!(result, Err(CommandError::Store(_)))
-            && let Some(selected) = &mut self.selected
-        {
-            // Drop the watch to force a re-read, because it has already signalled these changes.
-            selected.watch = None;
+        if let Some(selected) = &mut self.selected {
+            // The write of a notification's FETCH would be outdated when the next command ends.
+            selected.seen_write = None;
+            if matches!(result, Err(CommandError::Store(_))) {
+                // Drop the watch to force a re-read, because it has already signalled these changes.
+                selected.watch = None;
+            }
         }
         result
     }
 
     async fn send_mailbox_changes(
         &mut self,
+        first_page: Option<MailboxChanges>,
         expunges: ExpungeReporting,
     ) -> Result<(), CommandError> {
         let (Some(account), Some(selected)) = (&mut self.account, self.selected.as_deref_mut())
@@ -112,19 +134,28 @@ impl ImapSession {
         };
         let store = &*self.context.store;
         account.take_changed();
-        // The read below covers every change that the watch has signalled so far.
-        selected.take_notice();
+        if first_page.is_none() {
+            // The read below covers every change that the watch has signalled so far.
+            selected.take_notice();
+        }
         selected.refresh_rights(store).await?;
         if selected.watch.is_none() {
             selected.watch = Some(store.watch_account(selected.account).await?);
         }
-        let updates = MailboxUpdates::read(store, selected).await?;
+        let updates = MailboxUpdates::read(store, selected, first_page).await?;
         if !updates.expunged.is_empty() {
             selected
                 .mod_seq_before_expunges
                 .get_or_insert(selected.known_mod_seq);
             selected.unreported_expunges = selected.unreported_expunges.union(&updates.expunged);
         }
+        self.send_expunges(expunges).await?;
+        self.send_messages_and_flags(updates).await
+    }
+
+    /// Sends the expunges that the session knows of, unless they are deferred.
+    async fn send_expunges(&mut self, expunges: ExpungeReporting) -> Result<(), CommandError> {
+        let selected = self.selected()?;
         if expunges == ExpungeReporting::Immediate && !selected.unreported_expunges.is_empty() {
             let expunged = std::mem::take(&mut selected.unreported_expunges);
             selected.mod_seq_before_expunges = None;
@@ -140,7 +171,7 @@ impl ImapSession {
                 }
             }
         }
-        self.send_messages_and_flags(updates).await
+        Ok(())
     }
 
     /// Sends new messages, then flags.
@@ -184,7 +215,11 @@ impl ImapSession {
                     continue;
                 }
                 let known = selected.own_changes.binary_search(&entry.modseq).is_ok();
-                if !known && wants_flags {
+                if !known && !wants_flags {
+                    selected
+                        .mod_seq_before_muted_flags
+                        .get_or_insert(selected.known_mod_seq);
+                } else if !known {
                     let mut writer =
                         ImapResponseWriter::new(self.stream.output(), enabled.uses_utf8());
                     send_flags(&mut writer, selected, entry, tells_uid, enabled);
@@ -222,6 +257,7 @@ fn send_flags(
     }
     if enabled.condstore {
         fetch.mod_seq(entry.modseq);
+        selected.note_sent_mod_seq(entry.modseq);
     }
     let keywords = entry.flags.keywords.iter().map(|keyword| keyword.as_str());
     fetch.flags(entry.flags.system, false, keywords);

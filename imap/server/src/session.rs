@@ -26,7 +26,7 @@ use crate::{
     client_profile::ClientProfile,
     command::fetch::FetchPipeline,
     command_result::{CommandError, TaggedResponse},
-    notify::all_system_flags,
+    notify::{FlagWrite, all_system_flags},
     sequence_map::SequenceMap,
     shared_mailboxes::GuestAccess,
 };
@@ -110,8 +110,13 @@ pub(crate) struct SelectedMailbox {
     /// MODSEQs of this session's own changes whose results the client already knows. Ascending, and
     /// all above `known_mod_seq`.
     pub(crate) own_changes: Vec<ModSeq>,
-    /// True if a MODSEQ beyond `known_mod_seq` was sent, so that earlier changes must still be
-    /// reported.
+    /// Highest MODSEQ before the first change of flags that NOTIFY has left out.
+    pub(crate) mod_seq_before_muted_flags: Option<ModSeq>,
+    /// Highest MODSEQ in the responses of the current command or notification.
+    pub(crate) sent_mod_seq: ModSeq,
+    /// Write of `\Seen` by the last batch of the current FETCH.
+    pub(crate) seen_write: Option<Box<FlagWrite>>,
+    /// True if the changes must be read even without a notice from the watch.
     pub(crate) has_unreported_changes: bool,
     /// New messages already announced by an interrupted mailbox update, and the MODSEQ up to which
     /// they count as unchanged.
@@ -188,12 +193,6 @@ impl SelectedMailbox {
         there
     }
 
-    /// MODSEQ up to which all changes were reported. Never zero (RFC 7162 §7).
-    pub(crate) fn reported_mod_seq(&self) -> ModSeq {
-        let held = self.mod_seq_before_expunges.unwrap_or(ModSeq::MAX);
-        self.known_mod_seq.min(held).max(ModSeq(1))
-    }
-
     /// Announces new keywords to the client before the first message that has them
     /// (RFC 9051 §7.3.5).
     #[inline]
@@ -229,7 +228,7 @@ impl SelectedMailbox {
     /// Marks changes from `modseq` onwards as unreported, after the result of the client's own
     /// change could not be sent. A later command reports them.
     pub(crate) fn repeat_changes_from(&mut self, modseq: ModSeq) {
-        self.own_changes.retain(|own| *own != modseq);
+        self.own_changes.retain(|own| *own < modseq);
         self.known_mod_seq = self.known_mod_seq.min(ModSeq(modseq.0.saturating_sub(1)));
         // Drop the watch to force the changes to be read again.
         self.watch = None;
@@ -340,14 +339,6 @@ impl ImapSession {
     pub(crate) fn enable_condstore(&mut self) {
         if !std::mem::replace(&mut self.enabled.condstore, true) {
             self.send_mod_seq();
-        }
-    }
-
-    /// Sends the MODSEQ up to which all changes were reported.
-    pub(crate) fn send_mod_seq(&mut self) {
-        if let Some(selected) = &self.selected {
-            let code = ImapResponseCode::HighestModSeq(selected.reported_mod_seq());
-            self.send_untagged(ResponseStatus::Ok, Some(code), "highest MODSEQ");
         }
     }
 

@@ -22,6 +22,7 @@ mod pop3;
 mod pop3_lock;
 mod preview;
 mod progress;
+mod qresync;
 mod queries;
 mod read_ahead;
 mod replace;

@@ -40,6 +40,7 @@ mod memory_budget;
 mod migrate_config;
 mod monitoring;
 mod package;
+mod qresync;
 mod quotas;
 mod recipes;
 mod reference;

@@ -9,6 +9,7 @@ mod body;
 mod item;
 mod page;
 mod pipeline;
+mod staleness;
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -19,7 +20,7 @@ use mailrook_imap_proto::{
     writer::{FetchResponseWriter, ImapResponseWriter, ImapRevision},
 };
 use mailrook_store_api::{
-    BodyReadAhead, Mailstore, StoreError,
+    BodyReadAhead, Mailstore, StaleReads, StoreError,
     shard::{MessageDetail, MessageIndexEntry, StoreFlagsResult, account_operation},
 };
 use mailrook_types::{
@@ -45,6 +46,7 @@ use crate::{
     changed_pages::ChangedMessagePages,
     command_result::{CommandError, CommandResult, MAILBOX_GONE, TaggedResponse},
     detail_pages::DetailPages,
+    notify::FlagWrite,
     session::{ImapSession, SelectedMailbox},
     uid_pages::uid_pages,
 };
@@ -63,8 +65,16 @@ const PAGE_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// Executes a client's command, and reads ahead for those that follow it.
 pub(crate) async fn run(session: &mut ImapSession, fetch: &FetchCommand) -> CommandResult {
-    let mut pipeline = FetchPipeline::begin_command(session, fetch).await?;
-    let result = send(session, fetch, pipeline.as_deref_mut()).await;
+    let allowed = match &session.selected {
+        Some(selected) => staleness::stale_reads(selected, fetch),
+        None => StaleReads::Never,
+    };
+    let mut pipeline = allowed
+        .scope(FetchPipeline::begin_command(session, fetch))
+        .await?;
+    let result = allowed
+        .scope(send(session, fetch, pipeline.as_deref_mut()))
+        .await;
     if let Some(selected) = &mut session.selected {
         selected.fetch_pipeline = pipeline;
     }
@@ -331,7 +341,7 @@ impl<'s> Fetcher<'s> {
             account: self.selected.account,
             mailbox: self.selected.id,
             reads_index: !self.plan.details_alone || self.marks_seen(),
-            // `mark_seen` relies on the details being read afterwards.
+            // Such a page may be split into batches, which read their own details.
             preloads_details: self.plan.detail.is_some() && !self.marks_seen(),
         }
     }
@@ -421,21 +431,32 @@ impl<'s> Fetcher<'s> {
         }
         // The right to read is checked again for each page.
         self.selected.refresh_rights(self.store).await?;
-        if self.condstore {
-            let seen = self.selected.known_mod_seq;
-            self.selected.has_unreported_changes |= entries.iter().any(|entry| entry.modseq > seen);
-        }
+        self.selected.seen_write = None;
         let marked = match self.marks_seen() {
             true => self.mark_seen(&mut entries).await?,
             false => None,
         };
+        let highest = entries
+            .iter()
+            .map(|entry| entry.modseq)
+            .max()
+            .unwrap_or_default();
+        if self.condstore {
+            self.selected.note_sent_mod_seq(highest);
+        }
         if self.plan.fetch.items.contains(&FetchItem::ThreadId) {
             self.read_threads(&entries).await?;
         }
-        let found = self.print(page.details, &entries, marked.as_ref()).await?;
-        // Record the change only after the new flags have been sent to the client.
-        if let Some(marked) = marked {
-            self.selected.own_changes.push(marked.modseq);
+        let stored = marked.as_ref().map(|write| &write.result);
+        let found = self.print(page.details, &entries, stored).await?;
+        // Record the change only if the new flags have been sent to the client.
+        if let Some(mut write) = marked.filter(|_| self.problem.is_none()) {
+            self.selected.own_changes.push(write.result.modseq);
+            // Older flags must not follow those that were just sent.
+            write
+                .changes
+                .take_if(|changes| changes.status.highest_modseq < highest);
+            self.selected.seen_write = Some(Box::new(write));
         }
         Ok(found < page.requested)
     }
@@ -516,8 +537,8 @@ impl<'s> Fetcher<'s> {
     /// marked messages, if any.
     async fn mark_seen(
         &mut self,
-        entries: &mut [MessageIndexEntry],
-    ) -> Result<Option<StoreFlagsResult>, CommandError> {
+        entries: &mut Vec<MessageIndexEntry>,
+    ) -> Result<Option<FlagWrite>, CommandError> {
         let unseen: UidSet = entries
             .iter()
             .filter(|entry| !entry.flags.system.contains(SystemFlags::SEEN))
@@ -528,17 +549,16 @@ impl<'s> Fetcher<'s> {
         }
         let change = account_operation::store_flags(
             self.selected.id,
-            unseen,
+            unseen.clone(),
             None,
             FlagUpdate::Add,
             Flags::system(SystemFlags::SEEN),
         );
-        let stored = match self
-            .account
-            .call(self.store, self.selected.account, change)
-            .await
-        {
-            Ok(stored) => stored,
+        let writing = self
+            .selected
+            .write_flags(self.store, self.account, change, unseen.clone());
+        let mut write = match writing.await {
+            Ok(write) => write,
             // It is unknown whether the flags were set; a retry of the command will show.
             Err(CommandError::Store(error @ StoreError::Unavailable(_))) => {
                 return Err(CommandError::Store(error));
@@ -550,6 +570,7 @@ impl<'s> Fetcher<'s> {
                 return Ok(None);
             }
         };
+        let stored = &write.result;
         if stored.changed.is_empty() {
             return Ok(None);
         }
@@ -561,27 +582,21 @@ impl<'s> Fetcher<'s> {
             let (owner, mailbox) = (self.selected.account, self.selected.id);
             trainer.record_action(owner, mailbox, &stored.changed, UserMailAction::Read);
         }
-        // Re-read the entries; otherwise this session's change would mask concurrent changes by
-        // other sessions.
-        let again = self
-            .store
-            .index(
-                self.selected.account,
-                self.selected.id,
-                stored.changed.clone(),
-                SEEN_PAGE,
-            )
-            .await?
-            .ok_or(MAILBOX_GONE)?;
-        let mut again = again.into_iter().peekable();
-        for entry in entries {
-            // Both lists are in ascending order. A missing message has been expunged, along with
-            // its details.
-            if let Some(now) = again.next_if(|now| now.uid == entry.uid) {
-                *entry = now;
+        // The earlier entries would mask concurrent changes by other sessions.
+        let current = match write.entries.take() {
+            Some(current) => current,
+            None => {
+                let (account, mailbox) = (self.selected.account, self.selected.id);
+                let index = self
+                    .store
+                    .index(account, mailbox, unseen.clone(), SEEN_PAGE);
+                index.await?.ok_or(MAILBOX_GONE)?
             }
-        }
-        Ok(Some(stored))
+        };
+        entries.retain(|entry| !unseen.contains(entry.uid));
+        entries.extend(current);
+        entries.sort_by_key(|entry| entry.uid);
+        Ok(Some(write))
     }
 
     /// Announces new keywords to the client before the first message that has them.
@@ -702,6 +717,8 @@ impl FetchPlan<'_> {
             let mut message = FetchedMessage::new(context, read_ahead, account, detail);
             if self.header_only {
                 message.read_header_only();
+            } else {
+                message.skip_other_attachments(&self.fetch.items);
             }
             message.plan_items(&self.fetch.items);
         }
@@ -714,6 +731,8 @@ impl FetchPlan<'_> {
         }
         if self.header_only {
             message.read_header_only();
+        } else if self.needs_bytes {
+            message.skip_other_attachments(&self.fetch.items);
         }
         if self.detail == Some(DetailUse::All) {
             message.detail()?;

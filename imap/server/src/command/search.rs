@@ -113,7 +113,7 @@ impl PreparedSearch {
         let found = progress
             .report_while(&mut session.stream, tag, work)
             .await??;
-        selected.has_unreported_changes |= found.mod_seq > Some(selected.known_mod_seq);
+        selected.note_sent_mod_seq(found.mod_seq.unwrap_or_default());
         Ok(found)
     }
 }
@@ -198,7 +198,7 @@ pub(crate) async fn returned_mod_seq(
     }
     // Messages may have changed since they were found.
     let selected = session.selected()?;
-    selected.has_unreported_changes |= highest > Some(selected.known_mod_seq);
+    selected.note_sent_mod_seq(highest.unwrap_or_default());
     Ok(highest)
 }
 

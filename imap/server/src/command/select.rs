@@ -77,6 +77,9 @@ pub(crate) async fn run(session: &mut ImapSession, select: &SelectCommand) -> Co
         mod_seq_before_expunges: None,
         known_mod_seq: status.highest_modseq,
         own_changes: Vec::new(),
+        mod_seq_before_muted_flags: None,
+        sent_mod_seq: ModSeq::ZERO,
+        seen_write: None,
         has_unreported_changes: false,
         announced: None,
         known_keywords: status.keywords.clone(),
@@ -84,9 +87,15 @@ pub(crate) async fn run(session: &mut ImapSession, select: &SelectCommand) -> Co
         fetch_pipeline: None,
         watch: Some(watch),
     };
-    send_mailbox_state(session, &selected, &status);
+    send_mailbox_state(session, &selected, &status, select.qresync.is_some());
     if let Some(known) = &select.qresync {
-        resynchronise(session, &*store, account, &selected, &status, known).await?;
+        let result = resynchronise(session, &*store, account, &selected, &status, known).await;
+        // Last, because the connection may break, and the responses may have later MODSEQs.
+        session.send_highest_mod_seq(match result.is_ok() {
+            true => status.highest_modseq,
+            false => status.highest_modseq.min(known.mod_seq),
+        });
+        result?;
     }
     let code = match selected.read_only {
         true => ImapResponseCode::ReadOnly,
@@ -110,6 +119,7 @@ fn send_mailbox_state(
     session: &mut ImapSession,
     selected: &SelectedMailbox,
     status: &MailboxStatus,
+    defers_mod_seq: bool,
 ) {
     let EnabledExtensions {
         imap4rev2,
@@ -170,7 +180,9 @@ fn send_mailbox_state(
             "mailbox id",
         ),
     ] {
-        writer.untagged(ResponseStatus::Ok, Some(&code), text);
+        if !(defers_mod_seq && matches!(code, ImapResponseCode::HighestModSeq(_))) {
+            writer.untagged(ResponseStatus::Ok, Some(&code), text);
+        }
     }
     if imap4rev2 {
         // RFC 9051 §6.3.2: the stored spelling of the name.

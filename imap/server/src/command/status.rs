@@ -49,6 +49,11 @@ pub(super) async fn send_status(
 ) -> Result<(), CommandError> {
     if items.contains(&StatusItem::HighestModSeq) {
         session.enable_condstore();
+        if let Some(selected) = &mut session.selected
+            && (selected.account, selected.id) == (account, status.id)
+        {
+            selected.note_sent_mod_seq(status.highest_modseq);
+        }
     }
     let store = Arc::clone(&session.context.store);
     let mut values = Vec::with_capacity(items.len());

@@ -7,18 +7,18 @@ use std::sync::Arc;
 
 use mailrook_bayes::{UserMailAction, is_junk_keyword};
 use mailrook_imap_proto::{
-    command::{SequenceBound, SequenceSet, StoreCommand},
+    command::{SequenceSet, StoreCommand},
     response::ImapResponseCode,
     writer::ImapResponseWriter,
 };
-use mailrook_store_api::shard::{StoreFlagsResult, account_operation};
-use mailrook_types::{Feature, FlagUpdate, Flags, Rights, SystemFlags, UidSet};
+use mailrook_store_api::shard::account_operation;
+use mailrook_types::{Feature, FlagUpdate, Flags, ModSeq, Rights, SystemFlags, UidSet};
 
 use super::{expunge::read_only_reply, select::INDEX_PAGE};
 use crate::{
     command_result::{CommandError, CommandResult, TaggedResponse},
-    notify::{ExpungeReporting, all_system_flags},
-    session::{EnabledExtensions, ImapSession},
+    notify::{ExpungeReporting, FlagWrite, all_system_flags},
+    session::{EnabledExtensions, ImapSession, SelectedMailbox},
     shared_mailboxes::{no_permission, permitted_flags},
     uid_pages::{STEP_MESSAGES, uid_pages},
 };
@@ -33,6 +33,31 @@ const ALL_FLAGS_RIGHTS: Rights = Rights::SEEN
 struct StoreOutcome {
     changed: UidSet,
     modified: UidSet,
+}
+
+/// Combined result of the writes of one step.
+struct StoreStep {
+    /// The last write.
+    write: FlagWrite,
+    outcome: StoreOutcome,
+    /// MODSEQs that the writes assigned, ascending.
+    mod_seqs: Vec<ModSeq>,
+    /// Messages whose flags the client cannot work out after `.SILENT`.
+    contended: UidSet,
+}
+
+impl StoreStep {
+    fn followed_by(self, next: StoreStep) -> StoreStep {
+        StoreStep {
+            write: next.write,
+            outcome: StoreOutcome {
+                changed: self.outcome.changed.union(&next.outcome.changed),
+                modified: self.outcome.modified.union(&next.outcome.modified),
+            },
+            mod_seqs: [self.mod_seqs, next.mod_seqs].concat(),
+            contended: self.contended.union(&next.contended),
+        }
+    }
 }
 
 pub(crate) async fn run(session: &mut ImapSession, store: &StoreCommand) -> CommandResult {
@@ -131,34 +156,6 @@ async fn reported_messages(
     Ok((reported, junk))
 }
 
-/// Tries a silent STORE of one message without reading other sessions' changes first, on the
-/// condition that the client knows the message's flags. Returns `None` if it has had no effect.
-///
-/// With several messages, the condition could fail for only some.
-async fn try_silent_store(
-    session: &mut ImapSession,
-    store: &StoreCommand,
-) -> Result<Option<(UidSet, StoreFlagsResult)>, CommandError> {
-    let selected = session.selected()?;
-    if !store.silent
-        || store.unchanged_since.is_some()
-        || !is_single_number(&store.set)
-        || !selected.rights.contains(ALL_FLAGS_RIGHTS)
-    {
-        return Ok(None);
-    }
-    let uids = selected.resolve_existing(&store.set, store.by_uid);
-    if uids.is_empty() {
-        return Ok(None);
-    }
-    let conditional = StoreCommand {
-        unchanged_since: Some(selected.known_mod_seq),
-        ..store.clone()
-    };
-    let stored = change(session, &uids, &conditional).await?;
-    Ok(stored.modified.is_empty().then_some((uids, stored)))
-}
-
 /// Clients prefetch bodies with `BODY.PEEK`, so only this flag shows that a message was opened.
 /// Setting it on several messages is "mark all read".
 fn opens_one_message(store: &StoreCommand) -> bool {
@@ -173,11 +170,10 @@ pub(super) fn names_one_message(set: &SequenceSet) -> bool {
     matches!(set, SequenceSet::Ranges(ranges) if matches!(ranges[..], [one] if one.start == one.end))
 }
 
-fn is_single_number(set: &SequenceSet) -> bool {
-    let SequenceSet::Ranges(ranges) = set else {
-        return false;
-    };
-    matches!(ranges[..], [one] if one.start == one.end && one.end != SequenceBound::Largest)
+/// True if a command would fail, or do nothing, with the messages that the session has announced.
+fn names_unknown_messages(selected: &SelectedMailbox, store: &StoreCommand) -> bool {
+    let uids = selected.resolve(&store.set, store.by_uid);
+    uids.unwrap_or_default().is_empty()
 }
 
 async fn store_in_steps(
@@ -185,60 +181,77 @@ async fn store_in_steps(
     store: &StoreCommand,
     outcome: &mut StoreOutcome,
 ) -> Result<(), CommandError> {
-    if let Some((uids, stored)) = try_silent_store(session, store).await? {
-        return finish_step(session, store, &uids, &stored, outcome).await;
-    }
-    if store.silent {
-        // Send other sessions' changes first, so that they are not mistaken for this command's,
-        // which returns no flags. Each step does the same for the next.
+    // The client may know a new message from another connection, and would not notice that a silent
+    // STORE has left it out.
+    if store.silent && names_unknown_messages(session.selected()?, store) {
         session.send_changes(ExpungeReporting::Deferred).await?;
     }
-    let all = session.selected()?.resolve(&store.set, store.by_uid)?;
+    let selected = session.selected()?;
+    let all = selected.resolve(&store.set, store.by_uid)?;
+    // Fixed for all steps: flags that an earlier step reports lack the change of a later one.
+    let known = selected.known_mod_seq;
     // The rights are checked even if there are no messages.
     let empty_step = all.is_empty().then(UidSet::new);
     for uids in uid_pages(&all, STEP_MESSAGES).chain(empty_step) {
-        let stored = match session.selected()?.rights.contains(ALL_FLAGS_RIGHTS) {
-            true => change(session, &uids, store).await?,
-            false => Box::pin(change_permitted(session, &uids, store)).await?,
+        let mut step = match session.selected()?.rights.contains(ALL_FLAGS_RIGHTS) {
+            true => change(session, &uids, store, known).await?,
+            false => Box::pin(change_permitted(session, &uids, store, known)).await?,
         };
-        finish_step(session, store, &uids, &stored, outcome).await?;
+        outcome.changed.extend(step.outcome.changed.iter());
+        outcome.modified.extend(step.outcome.modified.iter());
+        session.selected()?.own_changes.extend(&step.mod_seqs);
+        // A committed change is answered with OK, even if the new flags cannot be sent now.
+        match send_changes(session, store, &uids, &mut step).await {
+            Err(CommandError::Store(error)) => {
+                tracing::warn!(%error, "flags were stored, but cannot be read back for the response");
+                if let Some(first) = step.mod_seqs.first() {
+                    session.selected()?.repeat_changes_from(*first);
+                }
+            }
+            result => result?,
+        }
     }
     Ok(())
 }
 
-/// Adds a step's result to `outcome`, and sends its responses.
-async fn finish_step(
-    session: &mut ImapSession,
-    store: &StoreCommand,
-    uids: &UidSet,
-    stored: &StoreFlagsResult,
-    outcome: &mut StoreOutcome,
-) -> Result<(), CommandError> {
-    outcome.changed.extend(stored.changed.iter());
-    outcome.modified.extend(stored.modified.iter());
-    if !stored.changed.is_empty() {
-        session.selected()?.own_changes.push(stored.modseq);
-    }
-    // A committed change is answered with OK, even if the new flags cannot be sent now.
-    match send_changes(session, store, uids, stored).await {
-        Err(CommandError::Store(error)) => {
-            tracing::warn!(%error, "flags were stored, but cannot be read back for the response");
-            if !stored.changed.is_empty() {
-                session.selected()?.repeat_changes_from(stored.modseq);
-            }
-            Ok(())
-        }
-        result => result,
-    }
-}
-
+/// Changes flags. `.SILENT` must not hide another session's change (RFC 9051 §6.4.6), so it applies
+/// only to messages that are unchanged since `known`. A second write changes the others.
 async fn change(
     session: &mut ImapSession,
     uids: &UidSet,
     store: &StoreCommand,
-) -> Result<StoreFlagsResult, CommandError> {
-    let (mailbox, uids, flags) = (session.selected()?.id, uids.clone(), store.flags.clone());
-    let (unchanged_since, update) = (store.unchanged_since, store.update);
+    known: ModSeq,
+) -> Result<StoreStep, CommandError> {
+    let returned = match store.silent && !session.enabled.condstore {
+        true => UidSet::new(),
+        false => uids.clone(),
+    };
+    let requested = store.unchanged_since;
+    let is_guarded = store.silent && requested.is_none_or(|since| since > known);
+    let since = if is_guarded { Some(known) } else { requested };
+    let mut first = write(session, uids.clone(), store, since, returned).await?;
+    if !is_guarded || first.outcome.modified.is_empty() {
+        return Ok(first);
+    }
+    let rest = std::mem::take(&mut first.outcome.modified);
+    let mut second = write(session, rest, store, requested, uids.clone()).await?;
+    second.contended.clone_from(&second.outcome.changed);
+    Ok(first.followed_by(second))
+}
+
+/// Makes one store call, which may return the index entries of the messages in `returned`.
+async fn write(
+    session: &mut ImapSession,
+    uids: UidSet,
+    store: &StoreCommand,
+    unchanged_since: Option<ModSeq>,
+    returned: UidSet,
+) -> Result<StoreStep, CommandError> {
+    let (Some(user), Some(selected)) = (&mut session.account, session.selected.as_deref_mut())
+    else {
+        return Err(TaggedResponse::bad("select a mailbox first").into());
+    };
+    let (mailbox, update, flags) = (selected.id, store.update, store.flags.clone());
     let names_deleted = flags.system.contains(SystemFlags::DELETED);
     let may_undelete = match update {
         FlagUpdate::Add => false,
@@ -262,7 +275,19 @@ async fn change(
         ),
         false => account_operation::store_flags(mailbox, uids, unchanged_since, update, flags),
     };
-    session.apply_to_selected(change).await
+    let write = selected
+        .write_flags(&*mailstore, user, change, returned)
+        .await?;
+    let result = write.result.clone();
+    Ok(StoreStep {
+        write,
+        mod_seqs: Vec::from_iter((!result.changed.is_empty()).then_some(result.modseq)),
+        outcome: StoreOutcome {
+            changed: result.changed,
+            modified: result.modified,
+        },
+        contended: UidSet::new(),
+    })
 }
 
 /// In another user's mailbox, changes the flags that the user's rights allow and leaves the rest
@@ -271,7 +296,8 @@ async fn change_permitted(
     session: &mut ImapSession,
     uids: &UidSet,
     store: &StoreCommand,
-) -> Result<StoreFlagsResult, CommandError> {
+    known: ModSeq,
+) -> Result<StoreStep, CommandError> {
     let selected = session.selected()?;
     let rights = selected.rights;
     let flags = permitted_flags(rights, &store.flags);
@@ -284,7 +310,7 @@ async fn change_permitted(
         ..store.clone()
     };
     if store.update != FlagUpdate::Replace {
-        return change(session, uids, &permitted).await;
+        return change(session, uids, &permitted, known).await;
     }
     let mut cleared = permitted_flags(
         rights,
@@ -302,48 +328,45 @@ async fn change_permitted(
         flags: cleared,
         ..store.clone()
     };
-    let first = change(session, uids, &clearing).await?;
+    let first = change(session, uids, &clearing, known).await?;
     permitted.update = FlagUpdate::Add;
     // Messages that failed UNCHANGEDSINCE are already excluded, and the first step has modified the
     // rest.
     permitted.unchanged_since = None;
-    let rest = uids.difference(&first.modified);
-    let second = change(session, &rest, &permitted).await?;
-    if second.changed.is_empty() {
-        return Ok(first);
-    }
-    if !first.changed.is_empty() {
-        session.selected()?.own_changes.push(first.modseq);
-    }
-    Ok(StoreFlagsResult {
-        changed: first.changed.union(&second.changed),
-        modified: first.modified,
-        modseq: second.modseq,
-    })
+    let rest = uids.difference(&first.outcome.modified);
+    Ok(first.followed_by(change(session, &rest, &permitted, known).await?))
 }
 
 async fn send_changes(
     session: &mut ImapSession,
     store: &StoreCommand,
     uids: &UidSet,
-    stored: &StoreFlagsResult,
+    step: &mut StoreStep,
 ) -> Result<(), CommandError> {
+    let stored = &step.write.result;
     // New keywords are sent before the messages that have them.
     let is_current = store.flags.keywords.is_empty()
         && session.skip_to_own_operation(stored.modseq, !stored.changed.is_empty());
     if !is_current {
-        session.send_changes(ExpungeReporting::Deferred).await?;
+        // If allowed, expunges precede the higher MODSEQs, in case the connection breaks.
+        let expunges = match store.by_uid && session.enabled.qresync {
+            true => ExpungeReporting::Immediate,
+            false => ExpungeReporting::Deferred,
+        };
+        session
+            .send_changes_after(&mut step.write, expunges)
+            .await?;
     }
-    send_fetch_responses(session, store, uids, stored).await
+    send_fetch_responses(session, store, uids, step).await
 }
 
-/// Sends FETCH responses with the new flags. With `.SILENT`, sends only the new MODSEQ, and only if
-/// CONDSTORE is enabled.
+/// Sends FETCH responses with the new flags. With `.SILENT`, a message that no other session has
+/// changed gets only its new MODSEQ, and only if CONDSTORE is enabled.
 async fn send_fetch_responses(
     session: &mut ImapSession,
     store: &StoreCommand,
     uids: &UidSet,
-    stored: &StoreFlagsResult,
+    step: &mut StoreStep,
 ) -> Result<(), CommandError> {
     let EnabledExtensions {
         condstore,
@@ -351,42 +374,57 @@ async fn send_fetch_responses(
         ..
     } = session.enabled;
     let reported = match store.silent {
-        false => uids.difference(&stored.modified),
-        true if condstore => stored.changed.clone(),
-        true => return Ok(()),
+        false => uids.difference(&step.outcome.modified),
+        true if condstore => step.outcome.changed.clone(),
+        true => step.contended.clone(),
     };
-    let account = session.selected()?.account;
-    let mailstore = Arc::clone(&session.context.store);
-    for page in uid_pages(&reported, INDEX_PAGE) {
-        let mailbox = session.selected()?.id;
-        let entries = mailstore
-            .index(account, mailbox, page, INDEX_PAGE)
-            .await?
-            .unwrap_or_default();
-        for entry in &entries {
-            let Some(sequence) = session.selected()?.sequence_map.sequence_number(entry.uid) else {
-                continue;
-            };
-            let utf8 = session.enabled.uses_utf8();
-            let mut writer = ImapResponseWriter::new(session.stream.output(), utf8);
-            if let Some(selected) = session.selected.as_deref_mut().filter(|_| !store.silent) {
-                selected.send_new_keywords(&mut writer, &entry.flags.keywords);
-            }
-            let mut fetch = writer.fetch_by_number_or_uid(sequence, entry.uid, uid_only);
-            // RFC 7162 §3.2.4
-            if (store.by_uid || condstore) && !uid_only {
-                fetch.uid(entry.uid);
-            }
-            if condstore {
-                fetch.mod_seq(entry.modseq);
-            }
-            if !store.silent {
-                let keywords = entry.flags.keywords.iter().map(|keyword| keyword.as_str());
-                fetch.flags(entry.flags.system, false, keywords);
-            }
-            fetch.finish();
+    let Some(selected) = session
+        .selected
+        .as_deref_mut()
+        .filter(|_| !reported.is_empty())
+    else {
+        return Ok(());
+    };
+    let entries = match step.write.entries.take() {
+        Some(entries) => entries,
+        None => {
+            let mailstore = &session.context.store;
+            let index = mailstore.index(
+                selected.account,
+                selected.id,
+                reported.clone(),
+                STEP_MESSAGES,
+            );
+            index.await?.unwrap_or_default()
         }
-        session.stream.flush_if_large().await?;
+    };
+    for entry in &entries {
+        let sequence = selected.sequence_map.sequence_number(entry.uid);
+        let Some(sequence) = sequence.filter(|_| reported.contains(entry.uid)) else {
+            continue;
+        };
+        let has_flags = !store.silent
+            || step.contended.contains(entry.uid)
+            || !step.mod_seqs.contains(&entry.modseq);
+        let utf8 = session.enabled.uses_utf8();
+        let mut writer = ImapResponseWriter::new(session.stream.output(), utf8);
+        if has_flags {
+            selected.send_new_keywords(&mut writer, &entry.flags.keywords);
+        }
+        let mut fetch = writer.fetch_by_number_or_uid(sequence, entry.uid, uid_only);
+        // RFC 7162 §3.2.4
+        if (store.by_uid || condstore) && !uid_only {
+            fetch.uid(entry.uid);
+        }
+        if condstore {
+            fetch.mod_seq(entry.modseq);
+            selected.note_sent_mod_seq(entry.modseq);
+        }
+        if has_flags {
+            let keywords = entry.flags.keywords.iter().map(|keyword| keyword.as_str());
+            fetch.flags(entry.flags.system, false, keywords);
+        }
+        fetch.finish();
     }
-    Ok(())
+    Ok(session.stream.flush_if_large().await?)
 }

@@ -2,7 +2,7 @@
 
 use mailrook_store_api::{
     Mailstore,
-    shard::{MailboxStatus, MessageIndexEntry},
+    shard::{MailboxChanges, MailboxStatus, MessageIndexEntry},
 };
 use mailrook_types::UidSet;
 
@@ -32,11 +32,15 @@ impl MailboxUpdates {
     pub(super) async fn read(
         store: &dyn Mailstore,
         selected: &SelectedMailbox,
+        first_page: Option<MailboxChanges>,
     ) -> Result<MailboxUpdates, CommandError> {
         let account = selected.account;
         let mut pages =
             ChangedMessagePages::new(account, selected.id, selected.known_mod_seq, None);
-        let changes = pages.next_with_status(store).await?.ok_or(MAILBOX_GONE)?;
+        let changes = match first_page {
+            Some(page) => pages.advance(page),
+            None => pages.next_with_status(store).await?.ok_or(MAILBOX_GONE)?,
+        };
         // RFC 9051 §2.3.1.1: UIDs must keep their meaning during a session.
         if changes.status.uid_validity != selected.uid_validity {
             return Err(CommandError::CloseSession(

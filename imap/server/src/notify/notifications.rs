@@ -220,7 +220,9 @@ impl ImapSession {
         expunges: ExpungeReporting,
     ) -> Result<(), CommandError> {
         if self.wants_selected_changes() {
-            self.send_changes(expunges).await?;
+            let result = self.send_changes(expunges).await;
+            self.lower_mod_seq_if_ahead();
+            result?;
         }
         self.send_watched_changes().await
     }
@@ -382,6 +384,7 @@ impl ImapSession {
             true => self.send_changes_if_any(expunges).await,
             false => Ok(()),
         };
+        self.lower_mod_seq_if_ahead();
         loop {
             // A store failure does not end the session: the watch will be reopened, and missed
             // changes are sent then.

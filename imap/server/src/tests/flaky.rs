@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::{FutureExt, TryFutureExt};
 use mailrook_store_api::{
     AccountWatch, AppendRequest, DeliveryRequest, MaildropLockOutcome, Mailstore, MessageLocation,
-    OperationTracker, RestoreRequest, SearchIndex, StoreError, StoreFuture,
+    OperationTracker, Readback, RestoreRequest, SearchIndex, StoreError, StoreFuture,
     budget::MemoryPool,
     shard::{
         AccountOperation, AccountOperationReply, AppendResult, CommandRefusal,
@@ -25,7 +25,10 @@ use mailrook_types::{
 };
 use parking_lot::Mutex;
 
-use super::rig::{Door, Rig, Wire};
+use super::{
+    qresync::writer::ConcurrentWriter,
+    rig::{Door, Rig, Wire},
+};
 use crate::MailAccessContext;
 
 /// Store whose reads and removals fail once, after a number of successful ones.
@@ -38,6 +41,8 @@ struct Flaky {
     items: Arc<AtomicUsize>,
     /// Length at which all bodies are truncated.
     body_len_max: u32,
+    /// Writer that handles all queries and changes of flags.
+    writer: Option<Arc<ConcurrentWriter>>,
 }
 
 type Between = Arc<Mutex<Option<AccountOperation>>>;
@@ -93,6 +98,19 @@ impl Mailstore for Flaky {
             return failure();
         }
         self.twin.execute_operation(sequence, account, change)
+    }
+
+    fn execute_with_readback<'a>(
+        &'a self,
+        sequence: &'a mut OperationTracker,
+        account: AccountId,
+        change: AccountOperation,
+        readback: &'a mut Readback,
+    ) -> StoreFuture<'a, Result<AccountOperationReply, CommandRefusal>> {
+        match &self.writer {
+            Some(writer) => writer.execute(sequence, account, change, readback).boxed(),
+            None => self.execute_operation(sequence, account, change),
+        }
     }
 
     fn append<'a>(
@@ -162,6 +180,9 @@ impl Mailstore for Flaky {
     }
 
     fn query(&self, account: AccountId, query: ShardQuery) -> StoreFuture<'_, ShardAnswer> {
+        if let Some(writer) = &self.writer {
+            return writer.query(account, query).boxed();
+        }
         if !self.fails() {
             let answer = Mailstore::query(&self.twin, account, query).inspect_ok(|answer| {
                 hold_few(answer);
@@ -207,7 +228,14 @@ impl Mailstore for Flaky {
     }
 
     fn watch_account(&self, account: AccountId) -> StoreFuture<'_, AccountWatch> {
-        self.twin.watch_account(account)
+        match self
+            .writer
+            .as_ref()
+            .and_then(|writer| writer.lagging_watch())
+        {
+            Some(watch) => futures::future::ok(watch).boxed(),
+            None => self.twin.watch_account(account),
+        }
     }
 
     fn has_feature(&self, feature: Feature) -> StoreFuture<'_, bool> {
@@ -242,8 +270,22 @@ fn rig_with(rig: Rig, items: Arc<AtomicUsize>) -> (Rig, Arc<AtomicI64>, Between)
         between: Arc::clone(&between),
         items,
         body_len_max: u32::MAX,
+        writer: None,
     };
     (with_store(rig, store), left, between)
+}
+
+/// Sessions on a store in which a writer acts between their calls.
+pub(super) fn with_writer(rig: Rig, writer: Arc<ConcurrentWriter>) -> Rig {
+    let store = Flaky {
+        twin: rig.twin.clone(),
+        left: Arc::new(AtomicI64::new(-1)),
+        between: Between::default(),
+        items: Arc::default(),
+        body_len_max: u32::MAX,
+        writer: Some(writer),
+    };
+    with_store(rig, store)
 }
 
 fn with_store(mut rig: Rig, store: Flaky) -> Rig {
@@ -586,6 +628,7 @@ async fn search_fails_if_it_must_read_a_truncated_body() {
         between: Between::default(),
         items: Arc::default(),
         body_len_max: 30,
+        writer: None,
     };
     let rig = with_store(rig, store);
     rig.add_mail(&[

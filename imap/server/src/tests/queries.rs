@@ -34,7 +34,7 @@ async fn an_operation_without_concurrent_changes_reads_none() {
         assert_eq!(lines, [r"* 1 FETCH (FLAGS (\Seen))"]);
     }
     run(&rig, &mut client, r"STORE 2 +FLAGS.SILENT (\Seen)", 0).await;
-    run(&rig, &mut client, r"STORE 1:2 +FLAGS.SILENT (\Draft)", 1).await;
+    run(&rig, &mut client, r"STORE 1:2 +FLAGS.SILENT (\Draft)", 0).await;
     run(&rig, &mut client, "EXPUNGE", 0).await;
     assert!(run(&rig, &mut client, "NOOP", 1).await.is_empty());
 }
@@ -54,14 +54,18 @@ async fn an_operation_reports_concurrent_changes() {
 
 #[tokio::test]
 async fn a_silent_store_does_not_hide_another_sessions_change() {
-    for set in ["1", "2", "1:2"] {
+    for (set, queries, flags) in [
+        ("1", 2, r"\Flagged \Seen"),
+        ("2", 1, r"\Flagged"),
+        ("1:2", 2, r"\Flagged \Seen"),
+    ] {
         let rig = Rig::new().await;
         rig.add_numbered(2).await;
         let (mut client, mut other) = (rig.selected().await, rig.selected().await);
         run(&rig, &mut other, r"STORE 1 +FLAGS (\Flagged)", 1).await;
         let store = format!(r"STORE {set} +FLAGS.SILENT (\Seen)");
-        let lines = run(&rig, &mut client, &store, 1).await;
-        assert_eq!(lines, [r"* 1 FETCH (FLAGS (\Flagged))"], "{set}");
+        let lines = run(&rig, &mut client, &store, queries).await;
+        assert_eq!(lines, [format!("* 1 FETCH (FLAGS ({flags}))")], "{set}");
         let script = format!("C: s1 SEARCH {set} UNSEEN\nS: * SEARCH\nS: s1 OK ...");
         client.play(&script).await;
     }

@@ -12,7 +12,7 @@ use mailrook_store_api::{BodyReadAhead, StoreError, shard::MessageDetail};
 use mailrook_types::{Uid, UidSet};
 use tokio::time::Instant;
 
-use super::{FetchPlan, PAGE_AGE_MAX, page::DETAIL_PAGE};
+use super::{FetchPlan, PAGE_AGE_MAX, page::DETAIL_PAGE, staleness::stale_reads};
 use crate::{
     command_result::CommandError,
     session::{ImapSession, SelectedMailbox},
@@ -49,7 +49,7 @@ impl FetchPipeline {
             return Ok(current);
         }
         let plan = FetchPlan::new(fetch, session.enabled.uid_only);
-        // Details must be read after their messages are marked as seen.
+        // A command that marks messages as seen reads their details batch by batch.
         if plan.detail.is_none() || plan.sets_seen {
             return Ok(None);
         }
@@ -128,10 +128,11 @@ fn batch_sets(
     framer.set_authenticated(true);
     framer.set_utf8(utf8);
     let (mut sets, mut messages, mut fetch) = (Vec::new(), 0, first.clone());
+    let allowed = stale_reads(selected, first);
     while fetch.items == first.items && fetch.changed_since.is_none() && fetch.partial.is_none() {
         let uids = selected.resolve_existing(&fetch.set, fetch.by_uid);
         messages += uids.len().max(1);
-        if messages > u64::from(DETAIL_PAGE) {
+        if messages > u64::from(DETAIL_PAGE) || stale_reads(selected, &fetch) != allowed {
             break;
         }
         sets.push(uids);

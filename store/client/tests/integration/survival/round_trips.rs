@@ -1,6 +1,8 @@
 //! Commands cost a few round trips between nodes, however many messages and chunks they read. A call to another node
 //! takes one, and so does a read barrier or a commit. Time is virtual.
 
+mod followers;
+
 use std::{sync::Arc, time::Duration};
 
 use mailrook_mailbox::MailboxRef;
@@ -285,12 +287,11 @@ async fn barrier_or_commit_covers_the_commands_that_arrived_before_it() {
             ("NOOP", 1, 1),
             ("NOOP", 1, 1),
             ("FETCH 1 FLAGS", 20, 1),
-            ("FETCH 1 BODY.PEEK[]", 20, 1),
+            ("FETCH * BODY.PEEK[]", 20, 1),
             ("STORE 1 +FLAGS (\\Seen)", 1, 0),
             ("STORE 1:20 +FLAGS (Work)", 1, 0),
             ("STORE 2 +FLAGS.SILENT (\\Seen)", 1, 0),
-            // It reads the changes of other sessions before it writes.
-            ("STORE 3:4 +FLAGS.SILENT (\\Seen)", 1, 1),
+            ("STORE 3:4 +FLAGS.SILENT (\\Seen)", 1, 0),
         ] {
             let passed = barriers(&front, &mut imap, command, count).await;
             assert_eq!(passed, expected, "{command}, at the leader: {is_leader}");
