@@ -16,6 +16,7 @@
 //! limits.
 
 mod account;
+mod attachment_ranges;
 mod backend_proxy;
 mod bad_responses;
 mod body_cache;

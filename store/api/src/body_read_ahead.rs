@@ -17,6 +17,7 @@ use mailrook_types::{AccountId, BlobHash};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+pub use self::prefetch::BodyPrefetcher;
 use self::prefetch::Prefetcher;
 use crate::{Mailstore, StoreError};
 

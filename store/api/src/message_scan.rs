@@ -19,7 +19,7 @@ use mailrook_types::{AccountId, Envelope, MailboxId, MessageId, Uid};
 use thiserror::Error;
 use tokio::task::yield_now;
 
-pub use self::text::{RuntimePool, SearchJob, SearchJobResult, SearchPool, reserve_search_memory};
+pub use self::text::reserve_search_memory;
 use crate::{DetailSummary, Mailstore, ParsedMessageDetail, StoreError};
 
 /// Number of bytes of details to search before yielding to other tasks: under a millisecond.
@@ -99,7 +99,7 @@ pub enum ScanError {
     /// The mailbox of a [`ScanSource::Mailbox`] was deleted.
     #[error("the mailbox no longer exists")]
     MailboxGone,
-    /// The [`SearchPool`] has no room; the search can be retried.
+    /// No memory has become free; the search can be retried.
     #[error("too many concurrent searches")]
     Overloaded,
 }
@@ -125,8 +125,6 @@ pub struct MessageScan<'a> {
     pub query: Arc<dyn ScanQuery>,
     /// Bounds on the reads.
     pub limits: ScanLimits,
-    /// Threads that search long texts.
-    pub pool: &'a dyn SearchPool,
 }
 
 /// Receiver of verdicts. It ends the scan by returning a break or an error.

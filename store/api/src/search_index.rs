@@ -195,12 +195,16 @@ impl<'s> CandidateFilter<'s> {
             let runs = try_join_all(reads).await?;
             let signatures: Vec<_> = runs.into_iter().flatten().collect();
             let mut segment = cached.unwrap_or_else(|| Arc::new(IndexSegment::new(uids)));
-            let build = task::spawn_blocking(move || {
+            let len = signatures
+                .iter()
+                .map(|(_, signature)| signature.len())
+                .sum();
+            let pool = self.store.bulk_pool();
+            let build = pool.run(self.account, len, move || {
                 Arc::make_mut(&mut segment).add(source, &signatures);
                 segment
             });
-            let failed = |error| StoreError::Internal(format!("indexing failed: {error}"));
-            let segment = build.await.map_err(failed)?;
+            let segment = build.await?;
             // This may overwrite a concurrent search's additions, which the next search repeats.
             index.segments.insert(key, (key, Arc::clone(&segment)));
             index.segments.run_pending_tasks();

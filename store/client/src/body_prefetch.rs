@@ -1,53 +1,188 @@
 //! Prefetching of bodies from the local replica, whether or not it is the leader.
+//!
+//! While the bytes are cached, a download has one thread at a time, which reads a whole batch. While
+//! reads wait for the disk, each range gets a thread of its own. A batch is decoded in a turn of the
+//! bulk pool, after its reads have released the store.
 
-use std::ops::Range;
+mod disk_slots;
+
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
-use mailrook_kv::ReadView;
-use mailrook_mailbox::{BodyChunk, execute_query, shard_query};
-use mailrook_store_api::copy_body_range;
-use mailrook_types::{AccountId, BlobHash};
+use mailrook_cluster::{ConsensusGroup, GroupError};
+use mailrook_mailbox::{LoadedChunk, load_body_range};
+use mailrook_store_api::{BodyPrefetcher, decode_body_range};
+use mailrook_types::{AccountId, ShardId};
+use tokio::{sync::oneshot, task::JoinSet, time::timeout};
 
-use crate::{StoreClient, account_load::answer_bytes};
+pub(crate) use self::disk_slots::DiskSlots;
+use self::disk_slots::{AccountSlots, ReadTimer};
+use crate::{
+    StoreClient,
+    body_reads::BodyRange,
+    read_offload::{start, with_follower_timeout},
+};
 
-impl StoreClient {
-    /// Implements [`Mailstore::prefetch_bodies`](mailrook_store_api::Mailstore::prefetch_bodies).
-    pub(crate) fn prefetch_now(
-        &self,
-        account: AccountId,
-        ranges: Vec<(BlobHash, Range<u32>)>,
-    ) -> Option<BoxFuture<'static, Vec<Bytes>>> {
-        let shard = self.last_known_shard(account)?;
-        let replica = self.inner.groups.local_replica(shard)?;
-        let read = move |state: &dyn ReadView, time_ms| read_ranges(state, time_ms, ranges);
-        let reading = self.inner.groups.reads.try_start(replica, read)?;
-        let client = self.clone();
-        let read = reading.map(move |read| {
-            let (bodies, bytes) = read.unwrap_or_default();
-            client.inner.loads.record_request(account, shard, bytes);
-            bodies
-        });
-        Some(read.boxed())
+/// Wait for the bulk pool after which a batch, about a millisecond of work, is decoded on a runtime
+/// worker. The search of one huge message can occupy the pool's only thread for seconds.
+const POOL_WAIT_MAX: Duration = Duration::from_millis(50);
+
+/// Stored bytes of consecutive ranges; `None` for a read that has failed.
+type StoredRanges = Vec<Option<Vec<LoadedChunk>>>;
+
+/// Prefetcher of one command.
+pub(crate) struct Download {
+    client: StoreClient,
+    account: AccountId,
+    slots: Arc<AccountSlots>,
+    /// Closes when the latest batch lets the next one begin.
+    previous: Option<oneshot::Receiver<()>>,
+}
+
+struct Batch {
+    client: StoreClient,
+    account: AccountId,
+    shard: ShardId,
+    replica: Arc<dyn ConsensusGroup>,
+    slots: Arc<AccountSlots>,
+    ranges: Vec<BodyRange>,
+}
+
+/// Result of a thread that reads ranges one after another.
+enum SequentialRead {
+    Stored(StoredRanges),
+    /// The whole batch.
+    Decoded(Vec<Bytes>),
+}
+
+impl Download {
+    pub(crate) fn new(client: StoreClient, account: AccountId) -> Download {
+        Download {
+            slots: client.inner.prefetch_slots.of(account),
+            client,
+            account,
+            previous: None,
+        }
     }
 }
 
-/// Reads ranges of bodies, up to the first failure. Also returns the stored size of their chunks.
-fn read_ranges(
-    state: &dyn ReadView,
-    time_ms: i64,
-    ranges: Vec<(BlobHash, Range<u32>)>,
-) -> (Vec<Bytes>, usize) {
-    let mut stored_bytes = 0;
-    let bodies = ranges.into_iter().map_while(|(hash, range)| {
-        let (first, count) = (range.start / BodyChunk::RAW_LEN as u32, 1);
-        let call = shard_query::chunks(hash, first, count);
-        let answer = execute_query(state, time_ms, &call.request).ok()?;
-        stored_bytes += answer_bytes(&answer);
-        let chunks = call.decoder.decode(answer).ok()??;
-        let bytes = copy_body_range(chunks, first, range.start, range.end);
-        bytes.ok().map(Bytes::from)
-    });
-    let bodies = bodies.collect();
-    (bodies, stored_bytes)
+impl BodyPrefetcher for Download {
+    fn start(&mut self, ranges: Vec<BodyRange>) -> Option<BoxFuture<'static, Vec<Bytes>>> {
+        let shard = self.client.last_known_shard(self.account)?;
+        let replica = self.client.inner.groups.local_replica(shard)?;
+        let batch = Arc::new(Batch {
+            client: self.client.clone(),
+            account: self.account,
+            shard,
+            replica: Arc::clone(&replica),
+            slots: Arc::clone(&self.slots),
+            ranges,
+        });
+        let (next, closed) = oneshot::channel();
+        // Dropping the set cancels the reads that have not started.
+        let mut task = JoinSet::new();
+        task.spawn(batch.run(self.previous.replace(closed), next));
+        let joined = async move {
+            match task.join_next().await {
+                Some(Ok(result)) => result,
+                _ => Ok(Vec::new()),
+            }
+        };
+        let bodies = with_follower_timeout(replica, joined);
+        Some(bodies.map(Result::unwrap_or_default).boxed())
+    }
+
+    fn is_disk_bound(&self) -> bool {
+        self.slots.is_disk_bound()
+    }
+}
+
+impl Batch {
+    /// Reads and decodes the ranges once `previous` has closed. Drops `next` when the following batch
+    /// may begin.
+    async fn run(
+        self: Arc<Self>,
+        previous: Option<oneshot::Receiver<()>>,
+        next: oneshot::Sender<()>,
+    ) -> Result<Vec<Bytes>, GroupError> {
+        if let Some(previous) = previous {
+            let _closed = previous.await;
+        }
+        let mut reads: Vec<BoxFuture<'static, Result<StoredRanges, GroupError>>> = Vec::new();
+        let mut at = 0;
+        while at < self.ranges.len() {
+            let slot = self.slots.acquire().await;
+            let batch = Arc::clone(&self);
+            if self.slots.is_disk_bound() {
+                reads.push(start(slot, move || batch.read(at..at + 1)));
+                at += 1;
+                continue;
+            }
+            match start(slot, move || batch.read_sequentially(at)).await? {
+                SequentialRead::Decoded(bodies) => return Ok(bodies),
+                SequentialRead::Stored(stored) => {
+                    at += stored.len();
+                    reads.push(std::future::ready(Ok(stored)).boxed());
+                }
+            }
+        }
+        let _next = (!self.slots.is_disk_bound()).then_some(next);
+        let mut stored = Vec::with_capacity(at);
+        for read in reads {
+            stored.extend(read.await?);
+        }
+        let pool = self.client.inner.bulk_pool.clone();
+        let turn = timeout(POOL_WAIT_MAX, pool.turn(self.account, self.raw_len())).await;
+        match turn {
+            Ok(turn) => start(turn, move || Ok(self.decode(stored))).await,
+            Err(_elapsed) => Ok(self.decode(stored)),
+        }
+    }
+
+    /// Reads from range `first` on. If that completes the batch and the bulk pool has room, also
+    /// decodes it, which saves two thread switches. This call blocks.
+    fn read_sequentially(&self, first: usize) -> Result<SequentialRead, GroupError> {
+        let stored = self.read(first..self.ranges.len())?;
+        let pool = &self.client.inner.bulk_pool;
+        if stored.len() == self.ranges.len()
+            && let Some(_turn) = pool.turn(self.account, self.raw_len()).now_or_never()
+        {
+            return Ok(SequentialRead::Decoded(self.decode(stored)));
+        }
+        Ok(SequentialRead::Stored(stored))
+    }
+
+    /// Reads the first of these ranges, and further ones until the account is disk-bound. This call
+    /// blocks.
+    fn read(&self, numbers: Range<usize>) -> Result<StoredRanges, GroupError> {
+        self.replica.read_with_time(|state, _time_ms| {
+            let (mut stored, mut timer) = (Vec::new(), ReadTimer::start());
+            for (hash, range) in &self.ranges[numbers] {
+                stored.push(load_body_range(state, hash, range).ok().flatten());
+                self.client.count_body_read();
+                self.slots.record_read(timer.lap());
+                if self.slots.is_disk_bound() {
+                    break;
+                }
+            }
+            stored
+        })
+    }
+
+    /// Decodes the ranges before the first failure, and counts them as the account's load.
+    fn decode(&self, stored: StoredRanges) -> Vec<Bytes> {
+        let chunks = stored.iter().flatten().flatten();
+        let bytes = chunks.map(LoadedChunk::stored_len).sum();
+        let loads = &self.client.inner.loads;
+        loads.record_request(self.account, self.shard, bytes);
+        let read = stored.into_iter().zip(&self.ranges);
+        read.map_while(|(chunks, (_, range))| decode_body_range(chunks?, range.clone()).ok())
+            .map(Bytes::from)
+            .collect()
+    }
+
+    fn raw_len(&self) -> usize {
+        self.ranges.iter().map(|(_, range)| range.len()).sum()
+    }
 }

@@ -12,16 +12,23 @@ use mailrook_cluster::StateMachineFactory;
 use mailrook_kv::StateMachine;
 use mailrook_mailbox::ShardStateMachine;
 use mailrook_meta::{MetaStateMachine, meta_command};
-use mailrook_store_api::{OperationTracker, SearchIndex, StoreError, budget::MemoryPool};
+use mailrook_store_api::{BulkPool, OperationTracker, SearchIndex, StoreError, budget::MemoryPool};
 use mailrook_types::{NodeId, ShardId, StoreClientId};
 use tokio::sync::OnceCell;
 
 use crate::{
-    account_load::AccountLoadTracker, account_placement::AccountPlacementCache,
-    confirmation_queue::ConfirmationQueue, directory_leases::DirectoryLeases,
-    email_index::EmailIndexQueue, group_client::GroupClient, group_routes::StoreClientDependencies,
-    operation_sequences::OperationSequencePool, slot_map::SlotMapCache,
-    upload_window::UploadWindows, watches::AccountWatches,
+    account_load::AccountLoadTracker,
+    account_placement::AccountPlacementCache,
+    body_prefetch::DiskSlots,
+    confirmation_queue::ConfirmationQueue,
+    directory_leases::DirectoryLeases,
+    email_index::EmailIndexQueue,
+    group_client::{GroupClient, word_lookup::WordIndexLink},
+    group_routes::StoreClientDependencies,
+    operation_sequences::OperationSequencePool,
+    slot_map::SlotMapCache,
+    upload_window::UploadWindows,
+    watches::AccountWatches,
 };
 
 /// Returns the state machine for each group: the directory's for the meta group, a shard's for all others.
@@ -73,7 +80,10 @@ pub(crate) struct Inner {
     pub(crate) loads: AccountLoadTracker,
     pub(crate) email_index: EmailIndexQueue,
     pub(crate) search_index: SearchIndex,
+    pub(crate) word_index: WordIndexLink,
     pub(crate) memory_pool: MemoryPool,
+    pub(crate) bulk_pool: BulkPool,
+    pub(crate) prefetch_slots: DiskSlots,
 }
 
 impl StoreClient {
@@ -122,7 +132,10 @@ impl StoreClient {
                 loads: AccountLoadTracker::default(),
                 email_index: EmailIndexQueue::default(),
                 memory_pool: MemoryPool::default(),
+                bulk_pool: BulkPool::default(),
+                prefetch_slots: DiskSlots::default(),
                 search_index: SearchIndex::default(),
+                word_index: WordIndexLink::default(),
             }),
         }
     }

@@ -9,6 +9,7 @@ mod account_load;
 mod account_placement;
 mod attachment_usage;
 mod body_prefetch;
+mod body_reads;
 mod cached_directory;
 mod change_stream;
 mod client;

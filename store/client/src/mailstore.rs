@@ -483,7 +483,7 @@ impl Mailstore for StoreClient {
         start: u32,
         end: u32,
     ) -> StoreFuture<'_, Bytes> {
-self.count_body_read();
+        self.count_body_read();
         self.body_now(account, hash, start, end).boxed()
     }
 
@@ -503,12 +503,25 @@ self.count_body_read();
         &self.inner.search_index
     }
 
-    fn find_words(&self, account: AccountId, newest: MessageId, keywords: Vec<mailrook_search_text::Keyword>) -> BoxFuture<'_, WordMatches> {
-        self.find_words_now(account, newest, keywords).map(Option::unwrap_or_default).boxed()
+    fn find_words(
+        &self,
+        account: AccountId,
+        newest: MessageId,
+        keywords: Vec<mailrook_search_text::Keyword>,
+    ) -> BoxFuture<'_, WordMatches> {
+        self.find_words_now(account, newest, keywords)
+            .map(Option::unwrap_or_default)
+            .boxed()
     }
 
-    fn attachment_texts(&self, account: AccountId, message: MessageId) -> BoxFuture<'_, AttachmentTexts> {
-        self.attachment_texts_now(account, message).map(Option::unwrap_or_default).boxed()
+    fn attachment_texts(
+        &self,
+        account: AccountId,
+        message: MessageId,
+    ) -> BoxFuture<'_, AttachmentTexts> {
+        self.attachment_texts_now(account, message)
+            .map(Option::unwrap_or_default)
+            .boxed()
     }
 
     fn watch_account(&self, account: AccountId) -> StoreFuture<'_, AccountWatch> {

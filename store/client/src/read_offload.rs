@@ -12,11 +12,7 @@ use futures::{FutureExt, future::BoxFuture};
 use mailrook_cluster::{ConsensusGroup, GroupError, RaftRole, simulation};
 use mailrook_kv::{CostLimitedView, ReadView};
 use mailrook_mailbox::ShardQuery;
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    task,
-    time::timeout,
-};
+use tokio::{sync::Semaphore, task, time::timeout};
 
 /// Maximum cost of a read on a thread that serves sockets, in scanned records. `examples/reads.rs`
 /// measures, unoptimised and on two busy cores: 17 µs for a read of one message, 1.1 µs for each
@@ -47,7 +43,6 @@ pub(crate) struct ReadPool {
     /// Threads for long reads from the caches. A hung disk cannot block them.
     cpu: Arc<Semaphore>,
     disk: Arc<Semaphore>,
-    prefetch: Arc<Semaphore>,
 }
 
 impl Default for ReadPool {
@@ -57,7 +52,6 @@ impl Default for ReadPool {
         ReadPool {
             cpu: Arc::new(Semaphore::new(threads)),
             disk: Arc::new(Semaphore::new(DISK_READS_MAX)),
-            prefetch: Arc::new(Semaphore::new(threads)),
         }
     }
 }
@@ -124,24 +118,11 @@ impl ReadPool {
         let group = Arc::clone(group);
         run(&self.disk, move || group.read_with_time(read)).await
     }
-
-    /// Starts `read` at once, without waiting for the future to be polled; `None` if all threads
-    /// for prefetching are busy.
-    pub(crate) fn try_start<T: Send + 'static>(
-        &self,
-        group: Arc<dyn ConsensusGroup>,
-        read: impl FnOnce(&dyn ReadView, i64) -> T + Send + 'static,
-    ) -> Option<BoxFuture<'static, Result<T, GroupError>>> {
-        let permit = Arc::clone(&self.prefetch).try_acquire_owned().ok()?;
-        let replica = Arc::clone(&group);
-        let reading = start(permit, move || replica.read_with_time(read));
-        Some(with_follower_timeout(group, reading).boxed())
-    }
 }
 
 /// Waits for a read, but not for long once another node could serve it. A leader keeps waiting,
 /// because a retry would only add to the load on its disk.
-async fn with_follower_timeout<T>(
+pub(crate) async fn with_follower_timeout<T>(
     group: Arc<dyn ConsensusGroup>,
     reading: impl Future<Output = Result<T, GroupError>>,
 ) -> Result<T, GroupError> {
@@ -168,8 +149,9 @@ async fn run<T: Send + 'static>(
     start(permit.map_err(|_| GroupError::Timeout)?, read).await
 }
 
-fn start<T: Send + 'static>(
-    permit: OwnedSemaphorePermit,
+/// Starts `read` on a thread that holds `permit`, without waiting for the future to be polled.
+pub(crate) fn start<T: Send + 'static>(
+    permit: impl Send + 'static,
     read: impl FnOnce() -> Result<T, GroupError> + Send + 'static,
 ) -> BoxFuture<'static, Result<T, GroupError>> {
     let reading = move || {

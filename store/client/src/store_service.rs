@@ -15,7 +15,7 @@ use crate::{
     StoreClient,
     change_stream::serve_changes,
     group_client::{answer_meta_query, answer_shard_query},
-    wire::{BUSY_PROBE, WORD_LOOKUP, GroupFailure, StoreRequestKind, decode_request, encode_reply},
+    wire::{BUSY_PROBE, GroupFailure, StoreRequestKind, WORD_LOOKUP, decode_request, encode_reply},
 };
 
 struct StoreHandler(StoreClient);
@@ -44,7 +44,9 @@ impl StoreClient {
                 false => Ok(Bytes::new()),
             },
             StoreRequestKind::Time if body.starts_with(WORD_LOOKUP) => {
-                Ok(Box::pin(self.serve_word_lookup(shard, &body)).await.unwrap_or_default())
+                Ok(Box::pin(self.serve_word_lookup(shard, &body))
+                    .await
+                    .unwrap_or_default())
             }
             StoreRequestKind::Time if !body.is_empty() => {
                 self.inner.groups.serve_upload_check(shard, &body)
@@ -66,7 +68,12 @@ impl StoreClient {
             }
             StoreRequestKind::Query => {
                 let query = ShardQuery::decode(&body).map_err(internal)?;
-if matches!(query, ShardQuery::Chunks { .. }) { self.count_body_read(); }
+                if matches!(
+                    query,
+                    ShardQuery::Chunks { .. } | ShardQuery::BodyRange { .. }
+                ) {
+                    self.count_body_read();
+                }
                 let answer = answer_shard_query(&self.inner.groups, &group, &query).await?;
                 Ok(answer.map_err(internal)?.encode().into())
             }

@@ -1,14 +1,14 @@
 //! Message bodies, stored once for each shard with a reference count, and the uploads that become
 //! bodies.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, prefix_end};
 use mailrook_types::{BlobHash, UploadId};
 
 use crate::{
-    BodyChunk, BodyChunkCodec, BodySource, CommandRefusal, NewMessageBody, UploadChunkCommand,
-    body_repair,
+    BodyChunk, BodyChunkCodec, BodySource, CommandRefusal, LoadedChunk, NewMessageBody,
+    UploadChunkCommand, body_repair,
     field_reader::Damage,
     key::{self, ExpiringEntry},
     limits::{CHUNKS_MAX, UNREFERENCED_BODY_RETENTION, UPLOAD_RETENTION_MAX, millis},
@@ -44,6 +44,30 @@ pub(crate) fn chunks(
     let mut chunks = Vec::new();
     for number in first..first.saturating_add(count).min(record.chunks) {
         let chunk = stored_chunk::get(view, &record.chunk_key(hash, number))?;
+        chunks.push(chunk.ok_or(Damage("a chunk of a body is missing"))?);
+    }
+    Ok(Some(chunks))
+}
+
+/// Reads the chunks that cover a range of a body, without the attachment parts outside it. Returns
+/// `None` if the body does not exist.
+///
+/// # Errors
+/// Reading fails, or a value that the range needs is damaged.
+pub fn load_body_range(
+    view: &dyn ReadView,
+    hash: &BlobHash,
+    range: &Range<u32>,
+) -> Result<Option<Vec<LoadedChunk>>, KvError> {
+    let Some(record) = find(view, hash)? else {
+        return Ok(None);
+    };
+    let chunk_len = BodyChunk::RAW_LEN as u32;
+    let mut chunks = Vec::new();
+    for number in range.start / chunk_len..range.end.div_ceil(chunk_len).min(record.chunks) {
+        let in_chunk = |offset: u32| offset.saturating_sub(number * chunk_len) as usize;
+        let within = in_chunk(range.start)..in_chunk(range.end);
+        let chunk = stored_chunk::load(view, &record.chunk_key(hash, number), Some(within))?;
         chunks.push(chunk.ok_or(Damage("a chunk of a body is missing"))?);
     }
     Ok(Some(chunks))

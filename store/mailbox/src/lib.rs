@@ -44,6 +44,7 @@ mod scan;
 mod sieve_records;
 mod state_machine;
 mod stored_chunk;
+pub mod stored_messages;
 mod table_index;
 mod table_slots;
 #[cfg(test)]
@@ -56,6 +57,7 @@ mod uid_bitmap;
 mod uid_reuse;
 mod work_estimate;
 
+pub use body::load_body_range;
 pub use check::check_invariants;
 pub use chunk_condition::{ChunkCondition, inspect_chunk};
 pub use chunk_owners::{ChunkOwner, find_chunk_owners};
@@ -68,7 +70,7 @@ pub use export::{
 };
 pub use mailrook_shard::*;
 pub use part::{AttachmentUsage, PART_KEYS, attachment_usage, mark_part_lost};
-pub use query_handler::{NoOpCheck, execute_query};
+pub use query_handler::{NoOpCheck, answered_version, execute_query, mailbox_version};
 pub use queue::edit::kept_original_body;
 pub use replay::{
     AccountReplay, account_keys, begin_partial_replay, is_cleanup_key, single_chunk_key,

@@ -1,13 +1,15 @@
-//! Chunks in the body space. A chunk is written and read whole; in between, its
-//! [parts](crate::part) are stored separately.
+//! Chunks in the body space. A chunk is written whole, but its [parts](crate::part) are stored
+//! separately.
 //!
 //! The last byte of a value names its format, so that it can be stripped without copying.
+
+use std::ops::Range;
 
 use mailrook_kv::{KeySpace, KvError, LOST_BODY, ReadView};
 
 use crate::{
-    BodyChunk, BodyChunkCodec, ChunkRemains, SplitChunk, field_reader::Damage, key, part,
-    transaction::WriteView,
+    BodyChunk, BodyChunkCodec, ChunkRemains, LoadedChunk, SplitChunk, field_reader::Damage, key,
+    part, transaction::WriteView,
 };
 
 const RAW: u8 = 1;
@@ -86,24 +88,35 @@ pub(crate) fn self_contained(chunk: &BodyChunk) -> Vec<u8> {
 /// # Errors
 /// Reading fails, or the chunk or one of its parts is damaged.
 pub fn get(view: &dyn ReadView, key: &[u8]) -> Result<Option<BodyChunk>, KvError> {
+    Ok(load(view, key, None)?.map(LoadedChunk::join))
+}
+
+/// Reads a chunk with the parts that overlap `range` of its raw bytes, or with all parts.
+pub(crate) fn load(
+    view: &dyn ReadView,
+    key: &[u8],
+    range: Option<Range<usize>>,
+) -> Result<Option<LoadedChunk>, KvError> {
     let Some(mut bytes) = view.get(KeySpace::Body, key)? else {
         return Ok(None);
     };
     if bytes == LOST_BODY {
         return Err(Damage("a chunk of a body is lost").into());
     }
+    let mut parts = None;
     let codec = match bytes.pop() {
         Some(RAW) => BodyChunkCodec::Raw,
         Some(LZ4) => BodyChunkCodec::Lz4,
         Some(ZSTD) => BodyChunkCodec::Zstd,
         Some(SPLIT) => BodyChunkCodec::Split,
         Some(SPLIT_BY_DIGEST) => {
-            bytes = join_parts(view, &bytes)?;
+            parts = Some(load_parts(view, &bytes, range)?);
             BodyChunkCodec::Split
         }
         _ => return Err(Damage("a chunk of a body has an unknown codec").into()),
     };
-    Ok(Some(BodyChunk { codec, bytes }))
+    let chunk = BodyChunk { codec, bytes };
+    Ok(Some(LoadedChunk { chunk, parts }))
 }
 
 /// Deletes a chunk, and the parts that only it references.
@@ -113,13 +126,20 @@ pub(crate) fn delete(view: &mut dyn WriteView, key: Vec<u8>) -> Result<(), KvErr
     Ok(())
 }
 
-fn join_parts(view: &dyn ReadView, stored: &[u8]) -> Result<Vec<u8>, KvError> {
+fn load_parts(
+    view: &dyn ReadView,
+    stored: &[u8],
+    range: Option<Range<usize>>,
+) -> Result<Vec<Vec<u8>>, KvError> {
     let split = SplitChunk::decode(stored).ok_or(Damage("a chunk of a body is truncated"))?;
-    let mut values = Vec::with_capacity(split.parts.len());
-    for digest in &split.parts {
-        let value = view.get(KeySpace::Body, &key::part(digest))?;
-        values.push(value.ok_or(Damage("a part of an attachment is missing"))?);
+    // The decoder reports a malformed layout.
+    let needed = range.and_then(|range| split.parts_in(&range));
+    let mut values = vec![Vec::new(); split.parts.len()];
+    for (at, digest) in split.parts.iter().enumerate() {
+        if needed.as_ref().is_none_or(|needed| needed[at]) {
+            let value = view.get(KeySpace::Body, &key::part(digest))?;
+            values[at] = value.ok_or(Damage("a part of an attachment is missing"))?;
+        }
     }
-    let parts = values.iter().map(Vec::as_slice).collect();
-    Ok(SplitChunk { parts, ..split }.encode())
+    Ok(values)
 }

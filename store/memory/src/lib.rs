@@ -36,11 +36,11 @@ use mailrook_meta::{
     AccountRecord, MetaAnswer, MetaCommand, MetaQuery, MetaReply, MetaStateMachine,
 };
 use mailrook_store_api::{
-    AccountDirectory, AccountWatch, AppendRequest, DeliveryRequest, DetailSummary,
-    MaildropLockOutcome, Mailstore, MessageLocation, OperationFingerprint, OperationTracker,
-    ParsedMessageDetail, PreparedActions, PreparedMessage, RestoreRequest, RestoredMessage,
-    SearchIndex, SharedTables, StoreError, StoreFuture, TransmissionBegin, budget::MemoryPool,
-    copy_body_range,
+    AccountDirectory, AccountWatch, AppendRequest, BodyPrefetcher, BulkPool, DeliveryRequest,
+    DetailSummary, MaildropLockOutcome, Mailstore, MessageLocation, OperationFingerprint,
+    OperationTracker, ParsedMessageDetail, PreparedActions, PreparedMessage, RestoreRequest,
+    RestoredMessage, SearchIndex, SharedTables, StoreError, StoreFuture, TransmissionBegin,
+    budget::MemoryPool, copy_body_range,
 };
 use mailrook_types::{
     AccountId, BlobHash, Feature, ModSeq, OperationId, ShardId, StoreClientId, Timestamp,
@@ -55,6 +55,7 @@ pub struct MemoryCluster(Arc<State>, Arc<Process>);
 
 /// Client process of the cluster.
 struct Process {
+    bulk_pool: BulkPool,
     client: StoreClientId,
     reachable: AtomicBool,
     /// See [`MemoryCluster::disconnect_at`]; 0 if no disconnection is planned.
@@ -70,6 +71,7 @@ impl Process {
             reachable: AtomicBool::new(true),
             steps_left: AtomicU32::new(0),
             search_index,
+            bulk_pool: BulkPool::default(),
             memory_pool: MemoryPool::default(),
         })
     }
@@ -90,6 +92,7 @@ struct State {
     sequences: AtomicU64,
     mail_queries: AtomicU64,
     body_reads: AtomicU64,
+    body_bytes_read: AtomicU64,
     watches: Mutex<HashMap<AccountId, watch::Sender<Option<ModSeq>>>>,
 }
 
@@ -109,6 +112,7 @@ impl Default for MemoryCluster {
             sequences: AtomicU64::new(1),
             mail_queries: AtomicU64::new(0),
             body_reads: AtomicU64::new(0),
+            body_bytes_read: AtomicU64::new(0),
             watches: Mutex::default(),
         });
         let cluster = MemoryCluster(
@@ -152,6 +156,11 @@ impl MemoryCluster {
     /// Number of calls that have read bodies so far, including prefetches.
     pub fn body_reads(&self) -> u64 {
         self.0.body_reads.load(Ordering::Relaxed)
+    }
+
+    /// Total length of the ranges that were read from bodies.
+    pub fn body_bytes_read(&self) -> u64 {
+        self.0.body_bytes_read.load(Ordering::Relaxed)
     }
 
     /// Sets whether the cluster is reachable. While it is not, every call from this process fails
@@ -543,6 +552,8 @@ impl MemoryCluster {
     }
 
     fn body_now(&self, hash: BlobHash, start: u32, end: u32) -> Result<Bytes, StoreError> {
+        let len = u64::from(end.saturating_sub(start));
+        self.0.body_bytes_read.fetch_add(len, Ordering::Relaxed);
         let first = start / BodyChunk::RAW_LEN as u32;
         let count = end
             .div_ceil(BodyChunk::RAW_LEN as u32)
@@ -584,6 +595,18 @@ fn apply(
 
 fn internal(error: impl std::fmt::Display) -> StoreError {
     StoreError::Internal(error.to_string())
+}
+
+impl BodyPrefetcher for MemoryCluster {
+    fn start(
+        &mut self,
+        ranges: Vec<(BlobHash, Range<u32>)>,
+    ) -> Option<BoxFuture<'static, Vec<Bytes>>> {
+        self.0.body_reads.fetch_add(1, Ordering::Relaxed);
+        let read =
+            |(hash, range): (_, Range<u32>)| self.body_now(hash, range.start, range.end).ok();
+        Some(futures::future::ready(ranges.into_iter().map_while(read).collect()).boxed())
+    }
 }
 
 impl Mailstore for MemoryCluster {
@@ -694,15 +717,12 @@ impl Mailstore for MemoryCluster {
         async move { self.body_now(hash, start, end) }.boxed()
     }
 
-    fn prefetch_bodies(
-        &self,
-        _account: AccountId,
-        ranges: Vec<(BlobHash, Range<u32>)>,
-    ) -> Option<BoxFuture<'static, Vec<Bytes>>> {
-        self.0.body_reads.fetch_add(1, Ordering::Relaxed);
-        let read =
-            |(hash, range): (_, Range<u32>)| self.body_now(hash, range.start, range.end).ok();
-        Some(futures::future::ready(ranges.into_iter().map_while(read).collect()).boxed())
+    fn body_prefetcher(&self, _account: AccountId) -> Option<Box<dyn BodyPrefetcher>> {
+        Some(Box::new(self.clone()))
+    }
+
+    fn bulk_pool(&self) -> BulkPool {
+        self.1.bulk_pool.clone()
     }
 
     fn check_upload(&self, _: AccountId, _: u64) -> StoreFuture<'_, Result<(), CommandRefusal>> {

@@ -18,6 +18,7 @@ mod delivery;
 mod email;
 mod job_edit;
 pub mod limits;
+mod mailbox_version;
 mod maildrop_lock;
 mod query;
 mod queue;
@@ -71,6 +72,7 @@ pub use email::{
     MailboxListChanges, MailboxesUpdate,
 };
 pub use job_edit::{JobEdit, JobEditOutcome, JobSelection, Redirection};
+pub use mailbox_version::MailboxVersion;
 pub use maildrop_lock::{
     MaildropLockAction, MaildropLockCommand, MaildropLockHolder, MaildropLockReply,
 };
@@ -104,6 +106,6 @@ pub use sieve_actions::{
     Filing, MessageProvenance, SenderStatus, SieveActions, SieveDeliveryRefusal, SieveMail,
     TrackingId,
 };
-pub use split_chunk::SplitChunk;
+pub use split_chunk::{LoadedChunk, SplitChunk};
 pub use table_page::{TablePage, TablePageBuilder};
 pub use thread_keys::{distinct_thread_keys, read_thread_keys};

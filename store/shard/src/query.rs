@@ -361,6 +361,15 @@ pub enum ShardQuery {
         /// Maximum number of entries.
         limit: u32,
     },
+    /// Chunks that cover a range of a body, with empty parts in place of those outside the range.
+    /// Answered by [`ShardAnswer::Chunks`].
+    /// Since [`Feature::BodyRanges`](mailrook_types::Feature::BodyRanges).
+    BodyRange {
+        /// Hash of the body.
+        hash: BlobHash,
+        /// Offsets in the body.
+        range: Range<u32>,
+    },
 }
 
 /// Answer to a [`ShardQuery`].

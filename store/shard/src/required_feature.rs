@@ -155,6 +155,7 @@ impl ShardQuery {
             Self::Contacts { query, .. } => query.required_feature(),
             Self::KeywordCandidates { .. } => Feature::KeywordSearch,
             Self::TableRange { .. } => Feature::TableRanges,
+            Self::BodyRange { .. } => Feature::BodyRanges,
         }
     }
 }

@@ -8,9 +8,7 @@ use mailrook_admin_api::{
 use mailrook_mime::decode_header;
 use mailrook_store_api::{
     Mailstore, StoreError,
-    message_scan::{
-        MessageScan, RuntimePool, ScanCandidate, ScanError, ScanLimits, ScanSource, Verdict,
-    },
+    message_scan::{MessageScan, ScanCandidate, ScanError, ScanLimits, ScanSource, Verdict},
     meta::AccountRecord,
     shard::MessageIndexEntry,
     with_busy_wait_limit,
@@ -192,7 +190,6 @@ impl<'a> Scan<'a> {
             source: ScanSource::Mailbox(mailbox),
             query: self.criteria.clone(),
             limits: LIMITS,
-            pool: &RuntimePool,
         };
         let mut last = None;
         let mut report = |verdict: Verdict| {

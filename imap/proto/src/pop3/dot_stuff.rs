@@ -35,15 +35,25 @@ impl DotStuffer {
         // Leave room for the end of the reply, which would otherwise reallocate the buffer.
         out.reserve(piece.len() + b"\r\n.\r\n".len());
         for block in piece.chunks(BLOCK_LEN) {
-            // Without branches, the compiler vectorizes this loop.
-            let pairs = block.iter().zip(&block[1..]);
-            let first = needs_insertion(self.last, block[0]);
-            match pairs.fold(first, |found, (a, b)| found | needs_insertion(*a, *b)) {
+            match needs_encoding(self.last, block) {
                 true => self.encode_lines(block, out),
                 false => out.extend_from_slice(block),
             }
             self.last = block[block.len() - 1];
         }
+    }
+
+    /// Advances past the next piece if the caller can send it unchanged. Otherwise returns false.
+    pub fn try_pass(&mut self, piece: &[u8]) -> bool {
+        let mut last = self.last;
+        for block in piece.chunks(BLOCK_LEN) {
+            if needs_encoding(last, block) {
+                return false;
+            }
+            last = block[block.len() - 1];
+        }
+        self.last = last;
+        true
     }
 
     /// Encodes a non-empty piece line by line.
@@ -78,6 +88,15 @@ impl DotStuffer {
         }
         out.extend_from_slice(b".\r\n");
     }
+}
+
+/// True if a non-empty block that follows the byte `last` needs any insertion.
+#[inline]
+fn needs_encoding(last: u8, block: &[u8]) -> bool {
+    // Without branches, the compiler vectorizes this loop.
+    let pairs = block.iter().zip(&block[1..]);
+    let first = needs_insertion(last, block[0]);
+    pairs.fold(first, |found, (a, b)| found | needs_insertion(*a, *b))
 }
 
 /// True if a dot or a CR must be inserted between two bytes.
@@ -125,6 +144,22 @@ mod tests {
             .for_each(|piece| stuffer.encode(piece, &mut out));
         stuffer.finish(&mut out);
         String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn only_a_piece_without_insertions_passes() {
+        let mut stuffer = DotStuffer::new();
+        for (piece, passes) in [
+            ("a\r", true),
+            ("\nb\r\n", true),
+            (".c", false),
+            (".c", false),
+            ("d\n", false),
+            ("e", true),
+            (".", true),
+        ] {
+            assert_eq!(stuffer.try_pass(piece.as_bytes()), passes, "{piece:?}");
+        }
     }
 
     #[test]

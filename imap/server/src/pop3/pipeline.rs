@@ -9,14 +9,14 @@ use std::{num::NonZeroU32, ops::Range, pin::Pin, sync::Arc, time::Duration};
 
 use mailrook_imap_proto::pop3::{Pop3Command, Pop3Framer, Pop3FramerEvent};
 use mailrook_store_api::{
-    BodyReadAhead, StoreError,
+    ATTACHMENT_LEN_MIN, BodyReadAhead, ParsedMessageDetail, StoreError,
     shard::{BodyChunk, MessageDetail},
 };
 use mailrook_types::{AccountId, Uid, UidSet};
 use tokio::time::{Instant, timeout_at};
 
 use super::maildrop::Maildrop;
-use crate::{MailAccessContext, stored_body::StoredBody};
+use crate::{MailAccessContext, attachment_ranges::attachment_ranges, stored_body::StoredBody};
 
 /// Maximum number of pipelined commands whose message details are read in one batch.
 const COMMANDS_MAX: usize = 512;
@@ -36,6 +36,21 @@ const PREDICTION_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Retrieval {
     pub(super) number: NonZeroU32,
     pub(super) is_top: bool,
+}
+
+impl Retrieval {
+    /// Length of the first read: one chunk, which for TOP ends before the first attachment.
+    pub(super) fn first_read_len(self, stored: &MessageDetail) -> u32 {
+        let len = stored.body_size.min(BodyChunk::RAW_LEN as u32);
+        if self.is_top
+            && len as usize >= ATTACHMENT_LEN_MIN
+            && let Ok(detail) = ParsedMessageDetail::decode(&stored.detail)
+            && let Some(first) = attachment_ranges(&detail.structure).first()
+        {
+            return len.min(first.start);
+        }
+        len
+    }
 }
 
 /// Read-ahead state for the current RETR or TOP and those that follow it.
@@ -103,7 +118,7 @@ impl Pipeline {
         for command in &commands {
             if let Some(detail) = uid(command).and_then(|uid| self.detail(uid)) {
                 let end = match command.is_top {
-                    true => detail.body_size.min(BodyChunk::RAW_LEN as u32),
+                    true => command.first_read_len(detail),
                     false => detail.body_size,
                 };
                 let body = StoredBody {

@@ -110,7 +110,7 @@ impl Pop3Session {
             "the message was removed by another client",
         ))?;
         let first = self
-            .read(&detail, 0..detail.body_size.min(STEP))
+            .read(&detail, 0..command.first_read_len(&detail))
             .await
             .map_err(|error| ErrorReply::from_store_error(&error))?;
         Ok((message.size, detail, first))
@@ -139,16 +139,17 @@ impl Pop3Session {
         first: Bytes,
     ) -> Result<(), SessionEnd> {
         let size = outgoing.detail.body_size;
-        let (mut at, mut piece) = (0, first);
+        let (mut at, mut piece) = (0_u32, first);
         while at < size {
-            let end = at.saturating_add(STEP).min(size);
+            // A piece lies within one chunk.
+            let end = at + piece.len() as u32;
             let wanted = outgoing.wanted_len(at, &piece);
             let text = &piece[..wanted];
             if outgoing.is_complete(end) || end >= size {
                 return Ok(self.send_lines(&mut outgoing.stuffer, text).await?);
             }
             // The next piece is read while this one is sent.
-            let next = end..end.saturating_add(STEP).min(size);
+            let next = end..(end - end % STEP).saturating_add(STEP).min(size);
             let (account, read_ahead) = match &self.transaction {
                 Some(open) => (open.account.id, Arc::clone(&open.pipeline.bodies)),
                 None => return Ok(()),
@@ -173,8 +174,16 @@ impl Pop3Session {
 
     async fn send_lines(&mut self, stuffer: &mut DotStuffer, text: &[u8]) -> std::io::Result<()> {
         for piece in text.chunks(FLUSH_LEN) {
-            stuffer.encode(&replace_nul(piece), self.stream.output());
-            self.stream.flush_if_large().await?;
+            let piece = replace_nul(piece);
+            // A full piece takes a system call anyway, and most need no copy.
+            if piece.len() == FLUSH_LEN && stuffer.try_pass(&piece) {
+                let mut head = std::mem::take(self.stream.output());
+                self.stream.send_both(&mut head, &piece).await?;
+                self.stream.append_output(head);
+            } else {
+                stuffer.encode(&piece, self.stream.output());
+                self.stream.flush_if_large().await?;
+            }
         }
         Ok(())
     }

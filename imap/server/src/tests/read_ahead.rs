@@ -287,3 +287,54 @@ async fn large_messages_are_marked_as_seen_only_shortly_before_they_are_sent() {
     let tagged = imap.lines_until("a1 ").await.pop().unwrap();
     assert!(tagged.starts_with("a1 OK [EXPUNGEISSUED]"), "{tagged}");
 }
+
+/// Message with a text, attachments of 20 and 330 kB, and another text.
+fn with_attachments() -> String {
+    let file = |name: &str, lines: usize| {
+        let text = format!("{}\r\n", "QUJD".repeat(16)).repeat(lines);
+        format!("--b\r\nX-Name: {name}\r\nContent-Transfer-Encoding: base64\r\n\r\n{text}")
+    };
+    let files = file("small", 300) + &file("large", 5_000);
+    let header = "Content-Type: multipart/mixed; boundary=b\r\n\r\n";
+    format!("{header}--b\r\n\r\nfirst text\r\n{files}--b\r\n\r\nlast text\r\n--b--\r\n")
+}
+
+#[tokio::test]
+async fn fetch_of_a_section_reads_no_other_attachment() {
+    let rig = Rig::new().await;
+    rig.add_raw([with_attachments()]).await;
+    let mut imap = rig.selected().await;
+    for (items, expected) in [
+        ("BODY.PEEK[HEADER] BODY.PEEK[1]", "first text"),
+        ("BODY.PEEK[2.MIME] BODY.PEEK[3.MIME]", "X-Name: large"),
+        ("BODY.PEEK[4] BODY.PEEK[1]", "last text"),
+        ("BODY.PEEK[TEXT]<0.20>", "first text"),
+    ] {
+        let before = rig.twin.body_bytes_read();
+        imap.send(format!("a1 FETCH 1 ({items})\r\n").as_bytes())
+            .await;
+        let output = imap.lines_until("a1 OK").await.concat();
+        assert!(output.contains(expected), "{items}: {output}");
+        let read = rig.twin.body_bytes_read() - before;
+        assert!(read < 1_000, "{items}: {read} bytes");
+    }
+}
+
+#[tokio::test]
+async fn top_reads_attachments_only_if_it_sends_them() {
+    let rig = Rig::new().await;
+    let message = with_attachments();
+    rig.add_raw([message.clone()]).await;
+    let mut wire = pop3::logged_in(&rig).await;
+    for (count, bytes_max) in [(0, 1_000), (3, 1_000), (5_200, message.len() as u64)] {
+        let before = rig.twin.body_bytes_read();
+        wire.send(format!("TOP 1 {count}\r\n").as_bytes()).await;
+        let lines = wire.lines_until(".").await;
+        let expected: Vec<&str> = message.lines().take(2 + count).collect();
+        assert!(lines[1..lines.len() - 1] == expected[..], "{count} lines");
+        assert!(
+            rig.twin.body_bytes_read() - before <= bytes_max,
+            "{count} lines"
+        );
+    }
+}

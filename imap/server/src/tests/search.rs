@@ -406,23 +406,9 @@ async fn large_headers_are_searched_beside() {
     let large = format!("Subject: large\nX-Color: {filler}deep blue\n\nbody\n");
     rig.add_mail(&[&large, "Subject: small\nX-Color: deep red\n\nbody\n"])
         .await;
-    // The pool is busy while these wait.
-    let mut holds = Vec::new();
-    for _ in 0..2 {
-        let (release, wait) = std::sync::mpsc::channel::<()>();
-        let working = rig.context.blocking_pool.clone();
-        let begun = std::sync::Arc::new(tokio::sync::Notify::new());
-        let beginning = std::sync::Arc::clone(&begun);
-        tokio::spawn(async move {
-            let wait = move || {
-                beginning.notify_one();
-                wait.recv()
-            };
-            working.run(wait).await
-        });
-        begun.notified().await;
-        holds.push(release);
-    }
+    let (pool, other) = (rig.context.store.bulk_pool(), mailrook_types::AccountId(99));
+    let hold = || futures::FutureExt::now_or_never(pool.turn(other, 0));
+    let holds: Vec<_> = std::iter::from_fn(hold).collect();
     let mut client = rig.selected().await;
     client
         .play("C: a1 SEARCH 2 HEADER X-Color \"deep red\"\nS: * SEARCH 2\nS: a1 OK ...")

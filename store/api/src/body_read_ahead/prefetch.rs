@@ -18,17 +18,40 @@ const SEQUENTIAL_KIB_MIN: u32 = 128;
 /// Maximum total size of the chunks in a batch: about a millisecond of work.
 const BATCH_KIB_MAX: u32 = 512;
 
-/// Maximum number of batches that a command has requested but not reached. Reading a batch takes
-/// two to three times as long as sending it.
+/// Maximum number of batches that a command has requested but not reached: enough to keep one thread
+/// busy.
 const BATCHES_MAX: usize = 3;
 
-/// Number of planned ranges from which prefetching replaces the first window. A window costs a
-/// thread switch per read, but on a slow disk its concurrency matters to a shorter plan.
-const LONG_PLAN_RANGES_MIN: usize = 3 * super::WINDOW_READS_MAX;
+/// Replaces [`BATCHES_MAX`] while reads wait for the disk: at least 48 reads of whole chunks.
+const DISK_BOUND_BATCHES_MAX: usize = 24;
+
+/// Maximum number of further reads in a short plan, such as one conversation. A short plan
+/// is read by a window, which costs a thread switch per read but never queues behind bulk work.
+const SHORT_PLAN_READS_MAX: usize = 16;
+
+/// Maximum total size of those reads.
+const SHORT_PLAN_KIB_MAX: u32 = 1 << 10;
+
+/// Reads and decodes the bodies of one download on other threads.
+pub trait BodyPrefetcher: Send {
+    /// Starts reading ranges of bodies, each within one chunk. The future returns the bytes of some
+    /// leading ranges: all, unless a read fails. Returns `None` if there is no local replica.
+    fn start(
+        &mut self,
+        ranges: Vec<(BlobHash, Range<u32>)>,
+    ) -> Option<BoxFuture<'static, Vec<Bytes>>>;
+
+    /// True if recent reads have waited for the disk, so that more should be in flight.
+    fn is_disk_bound(&self) -> bool {
+        false
+    }
+}
 
 /// Batches that a command has requested, in plan order.
 #[derive(Default)]
 pub(super) struct Prefetcher {
+    /// Opened once the plan has proved long.
+    source: Option<Box<dyn BodyPrefetcher>>,
     batches: VecDeque<Batch>,
     /// End of the last batch that was requested.
     requested_to: PlanPosition,
@@ -36,7 +59,7 @@ pub(super) struct Prefetcher {
     sequential_kib: u32,
 }
 
-/// Ranges that one thread reads.
+/// Ranges that are decoded together.
 pub(super) struct Batch {
     ranges: Vec<(BlobHash, Range<u32>)>,
     end: PlanPosition,
@@ -81,8 +104,7 @@ impl Prefetcher {
         plan: &Plan,
         after: u32,
     ) -> bool {
-        if plan.ranges.len() < LONG_PLAN_RANGES_MIN || self.requested_to != PlanPosition::default()
-        {
+        if self.requested_to != PlanPosition::default() {
             return false;
         }
         self.sequential_kib = SEQUENTIAL_KIB_MIN;
@@ -100,9 +122,23 @@ impl Prefetcher {
     ) {
         let read_kib = plan.ranges.front().map_or(0, |planned| planned.chunk_kib);
         self.sequential_kib = self.sequential_kib.saturating_add(read_kib);
-        while self.sequential_kib >= SEQUENTIAL_KIB_MIN && self.batches.len() < BATCHES_MAX {
+        if self.sequential_kib < SEQUENTIAL_KIB_MIN {
+            return;
+        }
+        if self.source.is_none() && is_long(plan, after) {
+            self.source = store.body_prefetcher(account);
+        }
+        let Some(source) = &mut self.source else {
+            self.sequential_kib = 0;
+            return;
+        };
+        let batches_max = match source.is_disk_bound() {
+            true => DISK_BOUND_BATCHES_MAX,
+            false => BATCHES_MAX,
+        };
+        while self.sequential_kib >= SEQUENTIAL_KIB_MIN && self.batches.len() < batches_max {
             let start = self.requested_to.max(plan.position(after));
-            match Batch::request(store, account, plan, start) {
+            match Batch::request(&mut **source, store, account, plan, start) {
                 Some(batch) => {
                     self.requested_to = batch.end;
                     self.batches.push_back(batch);
@@ -114,10 +150,18 @@ impl Prefetcher {
     }
 }
 
+/// True if the plan is long after byte `after` of its current range.
+fn is_long(plan: &Plan, after: u32) -> bool {
+    let next = plan.next_reads(plan.position(after), SHORT_PLAN_READS_MAX + 1, u32::MAX);
+    let len: usize = next.ranges.iter().map(|(_, range)| range.len()).sum();
+    next.ranges.len() > SHORT_PLAN_READS_MAX || len > (SHORT_PLAN_KIB_MAX as usize) << 10
+}
+
 impl Batch {
     /// Starts reading the plan at `start`. Returns `None` at the end of the plan, and if there is no
-    /// memory, thread or local replica for it.
+    /// memory or local replica for it.
     fn request(
+        source: &mut dyn BodyPrefetcher,
         store: &dyn Mailstore,
         account: AccountId,
         plan: &Plan,
@@ -129,7 +173,7 @@ impl Batch {
         }
         let memory = next.try_reserve(store.memory_pool(), account)?;
         Some(Batch {
-            bytes: store.prefetch_bodies(account, next.ranges.clone())?,
+            bytes: source.start(next.ranges.clone())?,
             ranges: next.ranges,
             end: next.end,
             memory,
@@ -169,7 +213,9 @@ mod tests {
     };
 
     /// Store that only starts prefetches.
+    #[derive(Clone)]
     struct PrefetchStore {
+        is_disk_bound: bool,
         has_replica: bool,
         pool: MemoryPool,
     }
@@ -182,14 +228,23 @@ mod tests {
         )*};
     }
 
-    impl Mailstore for PrefetchStore {
-        fn prefetch_bodies(
-            &self,
-            _account: AccountId,
+    impl BodyPrefetcher for PrefetchStore {
+        fn start(
+            &mut self,
             _ranges: Vec<(BlobHash, Range<u32>)>,
         ) -> Option<BoxFuture<'static, Vec<Bytes>>> {
             let bodies = std::future::pending::<Vec<Bytes>>().boxed();
             self.has_replica.then_some(bodies)
+        }
+
+        fn is_disk_bound(&self) -> bool {
+            self.is_disk_bound
+        }
+    }
+
+    impl Mailstore for PrefetchStore {
+        fn body_prefetcher(&self, _account: AccountId) -> Option<Box<dyn BodyPrefetcher>> {
+            Some(Box::new(self.clone()))
         }
 
         fn memory_pool(&self) -> &MemoryPool {
@@ -226,10 +281,12 @@ mod tests {
 
     #[test]
     fn only_a_long_plan_starts_early_and_only_once() {
-        for (ranges, has_replica, batches) in [
-            (LONG_PLAN_RANGES_MIN, true, BATCHES_MAX),
-            (LONG_PLAN_RANGES_MIN - 1, true, 0),
-            (LONG_PLAN_RANGES_MIN, false, 0),
+        for (ranges, has_replica, is_disk_bound, batches) in [
+            (4_000, true, false, BATCHES_MAX),
+            (4_000, true, true, DISK_BOUND_BATCHES_MAX),
+            (SHORT_PLAN_READS_MAX + 2, true, false, 1),
+            (SHORT_PLAN_READS_MAX + 1, true, true, 0),
+            (4_000, false, false, 0),
         ] {
             let reader = BodyReadAhead::default();
             for _ in 0..ranges {
@@ -237,6 +294,7 @@ mod tests {
             }
             let plan = reader.state.into_inner().plan;
             let store = PrefetchStore {
+                is_disk_bound,
                 has_replica,
                 pool: MemoryPool::default(),
             };

@@ -1,11 +1,11 @@
 //! Exact conversion between bytes and base64 in lines of one length (RFC 2045 §6.8).
 
-use std::{num::NonZeroUsize, sync::LazyLock};
+use std::{num::NonZeroUsize, ops::Range, sync::LazyLock};
 
 use base64_next::{Engine, engine};
 use serde::{Deserialize, Serialize};
 
-use super::zeroed;
+use super::{overlap, reuse, zeroed};
 
 /// Accepts only canonical padding and trailing bits, so decoding loses nothing.
 #[cfg(any(
@@ -71,23 +71,37 @@ impl LineFormat {
         Some(bytes)
     }
 
-    /// Appends the piece that decodes to `bytes`.
-    pub(super) fn encode(self, bytes: &[u8], text: &mut Vec<u8>) {
-        let mut chars = zeroed(bytes.len().div_ceil(3) * 4);
+    /// Appends `range` of the piece that decodes to `bytes`. Returns the length of the whole piece.
+    pub(super) fn encode(
+        self,
+        bytes: &[u8],
+        range: &Range<usize>,
+        scratch: &mut Vec<u8>,
+        text: &mut Vec<u8>,
+    ) -> usize {
+        let chars = reuse(scratch, bytes.len().div_ceil(3) * 4);
         BASE64
-            .encode_slice(bytes, &mut chars)
+            .encode_slice(bytes, chars)
             .expect("the buffer has the padded length");
-        let breaks_max = chars.len().div_ceil(self.line_len.get());
-        text.reserve(chars.len() + breaks_max * self.line_break().len());
         let (first, rest) = chars.split_at(self.first_len.min(chars.len()));
-        text.extend_from_slice(first);
+        text.extend_from_slice(&first[overlap(range, 0, first.len())]);
+        let (line_break, mut at) = (self.line_break(), first.len());
         for line in rest.chunks(self.line_len.get()) {
-            if self.is_crlf {
-                text.push(b'\r');
+            let start = at + line_break.len();
+            let end = start + line.len();
+            if range.start <= at && end <= range.end {
+                match self.is_crlf {
+                    true => text.extend_from_slice(b"\r\n"),
+                    false => text.push(b'\n'),
+                }
+                text.extend_from_slice(line);
+            } else if range.start < end && at < range.end {
+                text.extend_from_slice(&line_break[overlap(range, at, line_break.len())]);
+                text.extend_from_slice(&line[overlap(range, start, line.len())]);
             }
-            text.push(b'\n');
-            text.extend_from_slice(line);
+            at = end;
         }
+        at
     }
 
     fn line_break(self) -> &'static [u8] {

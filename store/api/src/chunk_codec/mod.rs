@@ -7,11 +7,12 @@ mod split;
 mod tests;
 mod zstd;
 
-use std::{borrow::Cow, fmt::Display};
+use std::{borrow::Cow, fmt::Display, ops::Range};
 
-use mailrook_shard::{BodyChunk, BodyChunkCodec};
+use mailrook_shard::{BodyChunk, BodyChunkCodec, LoadedChunk, SplitChunk};
 use mailrook_types::BodyPart;
 
+pub use self::split::ATTACHMENT_LEN_MIN;
 use crate::StoreError;
 
 /// Encodes a message. Attachments are stored decoded only in chunks that are verified to read back
@@ -81,21 +82,51 @@ pub fn copy_body_range(
     start: u32,
     end: u32,
 ) -> Result<Vec<u8>, StoreError> {
-    let (start, end) = (start as usize, end as usize);
+    decode_chunks(chunks.into_iter().map(LoadedChunk::from), first, start..end)
+}
+
+/// Decodes a range of a body from the chunks that were loaded for it.
+///
+/// # Errors
+/// [`StoreError::Internal`] if a chunk is damaged.
+pub fn decode_body_range(
+    chunks: Vec<LoadedChunk>,
+    range: Range<u32>,
+) -> Result<Vec<u8>, StoreError> {
+    let first = range.start / BodyChunk::RAW_LEN as u32;
+    decode_chunks(chunks.into_iter(), first, range)
+}
+
+fn decode_chunks(
+    chunks: impl Iterator<Item = LoadedChunk>,
+    first: u32,
+    range: Range<u32>,
+) -> Result<Vec<u8>, StoreError> {
+    let range = range.start as usize..range.end as usize;
     let mut bytes = Vec::new();
-    for (index, chunk) in chunks.into_iter().enumerate() {
+    for (index, chunk) in chunks.enumerate() {
         let chunk_start = (first as usize + index) * BodyChunk::RAW_LEN;
-        let raw = decompress_at_least(chunk, end.saturating_sub(chunk_start))?;
-        let from = start.saturating_sub(chunk_start).min(raw.len());
-        let to = end.saturating_sub(chunk_start).min(raw.len());
-        if bytes.is_empty() && from == 0 && to == raw.len() {
+        let raw = decode_within(chunk, overlap(&range, chunk_start, usize::MAX))?;
+        match bytes.is_empty() {
             // Most bodies are one chunk.
-            bytes = raw;
-        } else if from < to {
-            bytes.extend_from_slice(&raw[from..to]);
+            true => bytes = raw,
+            false => bytes.extend_from_slice(&raw),
         }
     }
     Ok(bytes)
+}
+
+/// Decodes `range` of one chunk's raw bytes, or less at its end.
+fn decode_within(loaded: LoadedChunk, range: Range<usize>) -> Result<Vec<u8>, StoreError> {
+    if loaded.chunk.codec == BodyChunkCodec::Split {
+        return split::decode(loaded.split(), &range);
+    }
+    let raw = decompress_at_least(loaded.chunk, range.end)?;
+    let wanted = overlap(&range, 0, raw.len());
+    Ok(match wanted.len() == raw.len() {
+        true => raw,
+        false => raw[wanted].to_vec(),
+    })
 }
 
 fn decompress_at_least(chunk: BodyChunk, wanted: usize) -> Result<Vec<u8>, StoreError> {
@@ -111,7 +142,9 @@ fn decode(chunk: &BodyChunk, wanted: usize) -> Result<Cow<'_, [u8]>, StoreError>
         BodyChunkCodec::Raw => Ok(Cow::Borrowed(&chunk.bytes)),
         BodyChunkCodec::Lz4 => lz4::decompress(&chunk.bytes, wanted).map(Cow::Owned),
         BodyChunkCodec::Zstd => zstd::decompress(&chunk.bytes).map(Cow::Owned),
-        BodyChunkCodec::Split => split::decode(&chunk.bytes, wanted).map(Cow::Owned),
+        BodyChunkCodec::Split => {
+            split::decode(SplitChunk::decode(&chunk.bytes), &(0..wanted)).map(Cow::Owned)
+        }
     }
 }
 
@@ -119,6 +152,20 @@ fn decode(chunk: &BodyChunk, wanted: usize) -> Result<Cow<'_, [u8]>, StoreError>
 /// allocation by returning its pages to the kernel, so that each of them faults again.
 fn zeroed(len: usize) -> Vec<u8> {
     [0_u8].repeat(len)
+}
+
+/// Returns the first `len` bytes of a buffer for overwriting. They are zeroed only if it must grow.
+fn reuse(buffer: &mut Vec<u8>, len: usize) -> &mut [u8] {
+    if buffer.len() < len {
+        *buffer = zeroed(len);
+    }
+    &mut buffer[..len]
+}
+
+/// Returns the part of `range` that lies in the `len` bytes at `offset`, relative to `offset`.
+fn overlap(range: &Range<usize>, offset: usize, len: usize) -> Range<usize> {
+    let end = range.end.saturating_sub(offset).min(len);
+    range.start.saturating_sub(offset).min(end)..end
 }
 
 fn damaged(cause: &dyn Display) -> StoreError {

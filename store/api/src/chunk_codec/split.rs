@@ -6,13 +6,13 @@
 //! The layout of a [`SplitChunk`] is a postcard list with one [`Placement`] per part, followed by
 //! the remaining text as a zstd frame. Each part is a zstd frame too.
 
-use std::ops::Range;
+use std::{cell::RefCell, ops::Range};
 
 use mailrook_shard::{BodyChunk, BodyChunkCodec, SplitChunk};
 use mailrook_types::{BodyPart, PartContent};
 use serde::{Deserialize, Serialize};
 
-use super::{base64_lines::LineFormat, damaged, zstd};
+use super::{base64_lines::LineFormat, damaged, overlap, zstd};
 use crate::StoreError;
 
 /// Base64 characters per part, which decode to 48 KiB. A chunk overlaps at most five parts of one
@@ -20,7 +20,20 @@ use crate::StoreError;
 const PART_CHARS: usize = 64 << 10;
 
 /// Minimum encoded size of an attachment to cut out. A part's keys and records take about 300 bytes.
-const ATTACHMENT_LEN_MIN: usize = 4 << 10;
+pub const ATTACHMENT_LEN_MIN: usize = 4 << 10;
+
+thread_local! {
+    // Reused, because new buffers must be zeroed.
+    static SCRATCH: RefCell<Scratch> = RefCell::default();
+}
+
+/// Intermediate buffers of the decoder.
+#[derive(Default)]
+struct Scratch {
+    text: Vec<u8>,
+    part: Vec<u8>,
+    base64: Vec<u8>,
+}
 
 /// Piece of an attachment.
 pub(super) struct Part {
@@ -30,7 +43,7 @@ pub(super) struct Part {
     frame: Vec<u8>,
 }
 
-/// Position of a part in a chunk.
+/// Position of a part in a chunk. [`SplitChunk::parts_in`] also reads this format.
 #[derive(Serialize, Deserialize)]
 struct Placement {
     /// Bytes of text since the previous part.
@@ -117,33 +130,50 @@ pub(super) fn encode(raw: &[u8], start: usize, parts: &[Part]) -> Option<BodyChu
     })
 }
 
-/// Decodes a chunk, but may stop after `wanted` bytes.
-pub(super) fn decode(bytes: &[u8], wanted: usize) -> Result<Vec<u8>, StoreError> {
-    let invalid = || damaged(&"the layout does not match the parts");
-    let chunk = SplitChunk::decode(bytes).ok_or_else(invalid)?;
+/// Decodes `range` of a chunk's raw bytes, or less at its end. Parts outside it may be empty.
+pub(super) fn decode(
+    chunk: Option<SplitChunk<'_>>,
+    range: &Range<usize>,
+) -> Result<Vec<u8>, StoreError> {
+    let chunk = chunk.ok_or_else(invalid)?;
+    SCRATCH.with_borrow_mut(|scratch| decode_with(chunk, range, scratch))
+}
+
+fn decode_with(
+    chunk: SplitChunk<'_>,
+    range: &Range<usize>,
+    scratch: &mut Scratch,
+) -> Result<Vec<u8>, StoreError> {
     let (placements, frame) = mailrook_kv::decode_prefix::<Vec<Placement>>(chunk.layout)
         .map_err(|error| damaged(&error))?;
-    let text = zstd::decompress(frame)?;
+    let mut text = zstd::decompress_into(frame, &mut scratch.text)?;
     let len = text.len() + chunk.base64_len as usize;
     if len > BodyChunk::RAW_LEN || placements.len() != chunk.parts.len() {
         return Err(invalid());
     }
-    let mut text = text.as_slice();
-    let (mut raw, mut base64) = (Vec::with_capacity(len.min(wanted)), Vec::new());
+    let (mut raw, mut at) = (Vec::with_capacity(overlap(range, 0, len).len()), 0_usize);
     for (placement, part) in placements.into_iter().zip(chunk.parts) {
-        raw.extend_from_slice(text.split_off(..placement.text_len).ok_or_else(invalid)?);
-        if raw.len() > len {
+        let before = text.split_off(..placement.text_len).ok_or_else(invalid)?;
+        raw.extend_from_slice(&before[overlap(range, at, before.len())]);
+        at += before.len();
+        let (format, visible) = (placement.format, placement.visible);
+        if at.saturating_add(visible.len()) > len {
             return Err(invalid());
         }
-        if raw.len() >= wanted {
-            return Ok(raw);
+        let wanted = overlap(range, at, visible.len());
+        if !wanted.is_empty() {
+            let bytes = zstd::decompress_into(part, &mut scratch.part)?;
+            let wanted = visible.start + wanted.start..visible.start + wanted.end;
+            if format.encode(bytes, &wanted, &mut scratch.base64, &mut raw) < visible.end {
+                return Err(invalid());
+            }
         }
-        base64.clear();
-        placement
-            .format
-            .encode(&zstd::decompress(part)?, &mut base64);
-        raw.extend_from_slice(base64.get(placement.visible).ok_or_else(invalid)?);
+        at += visible.len();
     }
-    raw.extend_from_slice(text);
-    (raw.len() == len).then_some(raw).ok_or_else(invalid)
+    raw.extend_from_slice(&text[overlap(range, at, text.len())]);
+    (at + text.len() == len).then_some(raw).ok_or_else(invalid)
+}
+
+fn invalid() -> StoreError {
+    damaged(&"the layout does not match the parts")
 }

@@ -1,7 +1,6 @@
 use std::collections::BTreeSet;
 
 use base64_next::{Engine, engine::general_purpose::STANDARD};
-use mailrook_shard::SplitChunk;
 use proptest::{
     collection::vec,
     prelude::*,
@@ -125,22 +124,40 @@ const SAMPLE: &[u8] = b"\x09\0\0\0\x12\0\0\0\x01\x01\x02\x04\x01\x01\x0a\
     \x28\xb5\x2f\xfd\x20\x02\x11\0\0<>\
     \x0e\0\0\0\x28\xb5\x2f\xfd\x20\x05\x29\0\0hello";
 
+fn decode_split(bytes: &[u8]) -> Result<Vec<u8>, StoreError> {
+    split::decode(SplitChunk::decode(bytes), &(0..usize::MAX))
+}
+
+#[test]
+fn every_range_decodes_from_the_parts_that_it_overlaps() {
+    let raw = decode_split(SAMPLE).unwrap();
+    for end in 1..=raw.len() {
+        for start in 0..end {
+            let mut chunk = SplitChunk::decode(SAMPLE).unwrap();
+            let overlaps = start < 10 && end > 1;
+            assert_eq!(chunk.parts_in(&(start..end)), Some(vec![overlaps]));
+            if !overlaps {
+                chunk.parts[0] = &[];
+            }
+            let read = split::decode(Some(chunk), &(start..end)).unwrap();
+            assert_eq!(read, raw[start..end]);
+        }
+    }
+}
+
 #[test]
 fn sample_of_level_14_decodes() {
-    assert_eq!(
-        split::decode(SAMPLE, usize::MAX).unwrap(),
-        b"<G\r\nVsbG\r\n>"
-    );
+    assert_eq!(decode_split(SAMPLE).unwrap(), b"<G\r\nVsbG\r\n>");
 }
 
 #[test]
 fn damaged_split_chunk_fails_or_keeps_its_length() {
     for at in 0..SAMPLE.len() {
-        assert!(split::decode(&SAMPLE[..at], usize::MAX).is_err());
+        assert!(decode_split(&SAMPLE[..at]).is_err());
         for byte in 0..=u8::MAX {
             let mut bytes = SAMPLE.to_vec();
             bytes[at] = byte;
-            if let Ok(raw) = split::decode(&bytes, usize::MAX) {
+            if let Ok(raw) = decode_split(&bytes) {
                 assert_eq!(raw.len(), 11);
             }
         }

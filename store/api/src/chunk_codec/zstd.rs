@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use mailrook_shard::BodyChunk;
 use zstd_safe::{CCtx, CParameter, DCtx};
 
-use super::{damaged, zeroed};
+use super::{damaged, reuse, zeroed};
 use crate::StoreError;
 
 /// Compression level of bodies. A change needs no feature level, but a part is shared only with
@@ -37,13 +37,23 @@ pub(super) fn compress(raw: &[u8]) -> Option<Vec<u8>> {
 }
 
 pub(super) fn decompress(frame: &[u8]) -> Result<Vec<u8>, StoreError> {
-    let mut raw = match zstd_safe::get_frame_content_size(frame) {
-        Ok(Some(len)) if len <= BodyChunk::RAW_LEN as u64 => zeroed(len as usize),
+    let mut raw = Vec::new();
+    decompress_into(frame, &mut raw)?;
+    Ok(raw)
+}
+
+/// Decompresses to the start of `buffer`, which grows if necessary.
+pub(super) fn decompress_into<'b>(
+    frame: &[u8],
+    buffer: &'b mut Vec<u8>,
+) -> Result<&'b [u8], StoreError> {
+    let raw = match zstd_safe::get_frame_content_size(frame) {
+        Ok(Some(len)) if len <= BodyChunk::RAW_LEN as u64 => reuse(buffer, len as usize),
         _ => return Err(damaged(&"invalid zstd frame header")),
     };
     // The library fails unless the content has the stated size.
     DECOMPRESSOR
-        .with_borrow_mut(|context| context.decompress(raw.as_mut_slice(), frame))
+        .with_borrow_mut(|context| context.decompress(&mut *raw, frame))
         .map_err(|code| damaged(&zstd_safe::get_error_name(code)))?;
-    Ok(raw)
+    Ok(&*raw)
 }

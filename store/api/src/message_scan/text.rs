@@ -5,16 +5,13 @@
 
 use std::{ops::Range, sync::Arc};
 
-use futures::{
-    future::BoxFuture,
-    stream::{FuturesOrdered, StreamExt},
-};
+use futures::stream::{FuturesOrdered, StreamExt};
 use mailrook_budget::{MemoryUse, Reservation, ResourceOwner};
 use mailrook_mime::{header_range, limits::SEARCHED_HEADER_BYTES_MAX};
 use mailrook_search::{MatchResult, MessageMatcher, SearchedParts};
 use mailrook_shard::EmailDetail;
 use mailrook_types::{AccountId, BlobHash, BodyPart, UidSet};
-use tokio::task::{spawn_blocking, yield_now};
+use tokio::task::yield_now;
 
 use super::{MessageScan, ScanCandidate, ScanError, ScanQuery, ScanSource, Verdict};
 use crate::{BODY_READ_MAX, Mailstore, ParsedMessageDetail, StoreError};
@@ -41,26 +38,8 @@ pub async fn reserve_search_memory(
     reserved.map_err(|_| ScanError::Overloaded)
 }
 
-/// Threads that search long texts.
-pub trait SearchPool: Sync {
-    /// Calls [`SearchJob::run`] on a thread that may block.
-    fn run(&self, job: SearchJob) -> BoxFuture<'_, Result<SearchJobResult, ScanError>>;
-}
-
-/// [`SearchPool`] of the runtime's blocking threads.
-pub struct RuntimePool;
-
-impl SearchPool for RuntimePool {
-    fn run(&self, job: SearchJob) -> BoxFuture<'_, Result<SearchJobResult, ScanError>> {
-        Box::pin(async move {
-            let result = spawn_blocking(move || job.run()).await;
-            result.map_err(|error| StoreError::Internal(format!("search failed: {error}")).into())
-        })
-    }
-}
-
 /// Search of the bytes that were read of one message.
-pub struct SearchJob {
+struct SearchJob {
     query: Arc<dyn ScanQuery>,
     at: usize,
     results: Box<[MatchResult]>,
@@ -71,7 +50,7 @@ pub struct SearchJob {
 }
 
 /// Result of a [`SearchJob`].
-pub enum SearchJobResult {
+enum SearchJobResult {
     /// True if the message matches.
     Decided(bool),
     /// Test results after a header that did not decide the message.
@@ -80,7 +59,7 @@ pub enum SearchJobResult {
 
 impl SearchJob {
     /// Runs the tests. This call blocks.
-    pub fn run(&self) -> SearchJobResult {
+    fn run(&self) -> SearchJobResult {
         let query = &*self.query;
         if let Some(structure) = &self.structure {
             let mut run = |test| {
@@ -101,7 +80,7 @@ impl SearchJob {
     }
 
     /// Bytes to search, counted once for each search string.
-    pub fn cost(&self) -> usize {
+    fn cost(&self) -> usize {
         let tests = match self.structure {
             Some(_) => self
                 .results
@@ -203,7 +182,8 @@ impl MessageScan<'_> {
 
     async fn run_job(&self, job: SearchJob) -> Result<SearchJobResult, ScanError> {
         if job.cost() > INLINE_COST_MAX {
-            return self.pool.run(job).await;
+            let (pool, cost) = (self.store.bulk_pool(), job.cost());
+            return Ok(pool.run(self.account, cost, move || job.run()).await?);
         }
         let result = job.run();
         // Free the memory before other tasks run.

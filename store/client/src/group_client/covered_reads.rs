@@ -1,5 +1,5 @@
 //! Account queries that need no read barrier, because their session's
-//! [`SharedBarrier`](mailrook_store_api::SharedBarrier) covers them.
+//! [`SharedBarrier`] covers them.
 //!
 //! Body of a [`StoreRequestKind::CoveredQuery`]:
 //!
@@ -13,12 +13,15 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use mailrook_cluster::{ConsensusGroup, GroupError};
-use mailrook_kv::KvError;
+use mailrook_kv::{KvError, decode};
 use mailrook_mailbox::{ShardAnswer, ShardQuery, execute_query};
-use mailrook_store_api::{Leadership, StoreError};
-use mailrook_types::{Feature, ShardId};
+use mailrook_store_api::{Leadership, SharedBarrier, StoreError};
+use mailrook_types::{Feature, NodeId, ShardId};
 
-use super::{CallEffect, GroupClient, answer_shard_query, internal};
+use super::{
+    AttemptError, CallEffect, GroupClient, answer_shard_query, follower_query::VersionedAnswer,
+    internal,
+};
 use crate::{
     StoreClient,
     group_routes::CallTarget,
@@ -38,30 +41,63 @@ impl StoreClient {
     ) -> Result<ShardAnswer, StoreError> {
         let groups = &self.inner.groups;
         // Chunks are read without a barrier, so they confirm no leader.
-        if matches!(query, ShardQuery::Chunks { .. }) {
+        if matches!(
+            query,
+            ShardQuery::Chunks { .. } | ShardQuery::BodyRange { .. }
+        ) {
             return groups.shard_query(shard, query).await;
         }
-        let attempt = |target: CallTarget, term: Option<u64>| async move {
-            match target {
-                CallTarget::Local(group) => {
-                    Ok(groups.answer(&group, query, term.is_some()).await?)
-                }
-                CallTarget::Remote(node) => {
-                    let term = term.filter(|_| self.has_reached(Feature::CoveredQueries));
-                    let request = groups.encode_query(shard, query, term);
-                    let answer = ShardAnswer::decode(&groups.call(node, request).await?);
-                    Ok(answer.map_err(|error| KvError::Engine(error.to_string())))
-                }
-            }
-        };
-        let answer = groups
-            .retry_until_deadline(shard, CallEffect::ConfirmsLeader, attempt)
-            .await?;
-        answer.map_err(internal)
+        let barrier = SharedBarrier::current();
+        let read = groups.query_shard_leader(shard, query, CallEffect::ConfirmsLeader);
+        let (answer, version) = read.await?;
+        if let Some(barrier) = barrier {
+            barrier.record_read(version);
+        }
+        Ok(answer)
     }
 }
 
 impl GroupClient {
+    /// Sends a query to the shard's leader, in the form that takes the fewest round trips.
+    pub(super) async fn query_shard_leader(
+        &self,
+        shard: ShardId,
+        query: &ShardQuery,
+        effect: CallEffect,
+    ) -> Result<VersionedAnswer, StoreError> {
+        let attempt = |target: CallTarget, term: Option<u64>| async move {
+            match target {
+                CallTarget::Local(group) => {
+                    let answer = self.answer(&group, query, term.is_some()).await?;
+                    Ok(answer.map(|answer| (answer, None)))
+                }
+                CallTarget::Remote(node) => self.query_node(shard, node, query, term).await,
+            }
+        };
+        let answer = self.retry_until_deadline(shard, effect, attempt).await?;
+        answer.map_err(internal)
+    }
+
+    async fn query_node(
+        &self,
+        shard: ShardId,
+        node: NodeId,
+        query: &ShardQuery,
+        covered_term: Option<u64>,
+    ) -> Result<Result<VersionedAnswer, KvError>, AttemptError> {
+        let answer = match self.encode_follower_query(shard, node, query, covered_term) {
+            Some(request) => decode::<VersionedAnswer>(&self.call(node, request).await?),
+            None => {
+                let term = covered_term.filter(|_| self.level.has_reached(Feature::CoveredQueries));
+                let reply = self
+                    .call(node, self.encode_query(shard, query, term))
+                    .await?;
+                ShardAnswer::decode(&reply).map(|answer| (answer, None))
+            }
+        };
+        Ok(answer.map_err(|error| KvError::Engine(error.to_string())))
+    }
+
     /// Answers a [`StoreRequestKind::CoveredQuery`], after a barrier unless it is still covered.
     pub(crate) async fn serve_covered_query(
         &self,
@@ -73,13 +109,23 @@ impl GroupClient {
         }
         let (term, applied_index) = (body.get_u64_le(), body.get_u64_le());
         let query = ShardQuery::decode(&body).map_err(failure)?;
+        let is_covered = self.is_still_covered(group, term, applied_index);
+        let answer = self.answer(group, &query, is_covered).await?;
+        Ok(answer.map_err(failure)?.encode().into())
+    }
+
+    /// True if this node still leads in `term`, and has applied as much as the sender.
+    pub(super) fn is_still_covered(
+        &self,
+        group: &Arc<dyn ConsensusGroup>,
+        term: u64,
+        applied_index: u64,
+    ) -> bool {
         let own = self.routes.connectivity.network.node_id();
         // A follower may apply an entry before its leader. Its sessions are notified only once, and
         // must then find the change.
-        let is_covered = group.leader_and_term() == Some((own, term))
-            && group.status().applied_index >= applied_index;
-        let answer = self.answer(group, &query, is_covered).await?;
-        Ok(answer.map_err(failure)?.encode().into())
+        group.leader_and_term() == Some((own, term))
+            && group.status().applied_index >= applied_index
     }
 
     /// Returns the leadership of `target`, if this node's replica knows it as the leader.
@@ -120,8 +166,7 @@ impl GroupClient {
                 .query(group, query, is_long, execute_query)
                 .await?
             {
-                // The caller compares these with the directory, which may be newer than the barrier.
-                Ok(ShardAnswer::NoSuchAccount | ShardAnswer::AccountNotHere) => {}
+                Ok(answer) if needs_new_barrier(&answer) => {}
                 answer => return Ok(answer),
             }
         }
@@ -129,6 +174,14 @@ impl GroupClient {
     }
 }
 
-fn failure(error: impl ToString) -> GroupFailure {
+/// True if the caller compares the answer with the directory, which may be newer than a shared barrier.
+pub(super) fn needs_new_barrier(answer: &ShardAnswer) -> bool {
+    matches!(
+        answer,
+        ShardAnswer::NoSuchAccount | ShardAnswer::AccountNotHere
+    )
+}
+
+pub(super) fn failure(error: impl ToString) -> GroupFailure {
     GroupFailure::Internal(error.to_string())
 }

@@ -15,12 +15,14 @@ mod queue;
 mod slots;
 mod table_range;
 mod tables;
+mod versions;
 
 use mailrook_kv::{KeySpace, KvError, ReadView};
 use mailrook_types::{AccountId, MailboxId};
 
 pub(crate) use self::mailboxes::status_from_record;
 pub use self::no_op::NoOpCheck;
+pub use self::versions::{answered_version, mailbox_version};
 use crate::{
     AclGrantee, QuotaUsage, ShardAnswer, ShardQuery, body,
     key::{self, account_table},
@@ -171,6 +173,10 @@ fn try_execute_query(
         ShardQuery::Chunks { hash, first, count } => {
             let chunks = body::chunks(view, hash, *first, *count)?;
             ShardAnswer::Chunks(chunks.ok_or(QueryFailure::Body)?)
+        }
+        ShardQuery::BodyRange { hash, range } => {
+            let chunks = body::load_body_range(view, hash, range)?.ok_or(QueryFailure::Body)?;
+            ShardAnswer::Chunks(chunks.into_iter().map(crate::LoadedChunk::join).collect())
         }
         ShardQuery::TableGet { table, key } => tables::get(view, time_ms, *table, key)?,
         ShardQuery::TableScan {

@@ -167,6 +167,13 @@ calls! {
         ShardAnswer::NoSuchBody | ShardAnswer::NoSuchAccount => None,
     }
 
+    /// Reads the stored bytes that a range of a body needs; `None` if the body does not exist.
+    pub fn body_range(hash: BlobHash, range: Range<u32>) -> Option<Vec<BodyChunk>> {
+        ShardQuery::BodyRange { hash, range };
+        ShardAnswer::Chunks(chunks) => Some(chunks),
+        ShardAnswer::NoSuchBody => None,
+    }
+
     /// Reads the storage usage of an account.
     pub fn quota(account: AccountId) -> Option<QuotaUsage> {
         ShardQuery::Quota { account };

@@ -7,7 +7,7 @@ use futures::{StreamExt, future::BoxFuture, stream, stream::BoxStream};
 use mailrook_jmap::Id;
 use mailrook_mime::{TransferDecoder, find_part, parse_structure, slice_range};
 use mailrook_store_api::{
-    BODY_READ_MAX, BodyReadAhead, Mailstore, StoreError, StoreFuture, UploadError,
+    BodyReadAhead, Mailstore, StoreError, StoreFuture, UploadError,
     budget::{MemoryUse, Reservation, ResourceOwner},
 };
 use mailrook_types::{AccountId, BlobHash, BodyPart, message_memory::message_peak};
@@ -219,7 +219,7 @@ impl Blob {
         Ok(all)
     }
 
-    /// Streams the bytes on demand, in pieces of at most a megabyte. Pieces from a remote node are
+    /// Streams the bytes on demand, in pieces of at most a chunk. Pieces from a remote node are
     /// fetched several at a time.
     pub fn into_stream(self) -> BoxStream<'static, Result<Bytes, StoreError>> {
         let Blob {
@@ -252,19 +252,20 @@ impl Blob {
                     decoder.finish(&mut decoded);
                     return Ok(Some((Bytes::from(decoded), (range, None))));
                 }
-                let end = range.end.min(range.start.saturating_add(BODY_READ_MAX));
-                let mut read = Vec::new();
-                read_ahead
-                    .read_into(&*store, account, hash, range.start..end, &mut read)
+                let mut piece = read_ahead
+                    .read(&*store, account, hash, range.clone())
                     .await?;
-                match decoder.is_identity() {
-                    true => decoded = read,
-                    false => decoder.push(&read, &mut decoded),
+                if piece.is_empty() {
+                    let text = format!("body {hash} is shorter than its recorded size");
+                    return Err(StoreError::Internal(text));
                 }
-                Ok(Some((
-                    Bytes::from(decoded),
-                    (end..range.end, Some(decoder)),
-                )))
+                // A read is not longer than its range.
+                let rest = range.start + piece.len() as u32..range.end;
+                if !decoder.is_identity() {
+                    decoder.push(&piece, &mut decoded);
+                    piece = Bytes::from(decoded);
+                }
+                Ok(Some((piece, (rest, Some(decoder)))))
             }
         });
         stream::iter([Ok(prefix)])

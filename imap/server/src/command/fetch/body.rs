@@ -12,14 +12,15 @@ use mailrook_mime::{
     PREVIEW_BODY_BYTES_MAX, PartRef, body_range, part_preview, preview_candidates,
 };
 use mailrook_store_api::{
-    BODY_READ_MAX, BodyReadAhead, DetailHead, DetailSummary, ParsedMessageDetail, StoreError,
-    shard::MessageDetail,
+    ATTACHMENT_LEN_MIN, BODY_READ_MAX, BodyReadAhead, DetailHead, DetailSummary,
+    ParsedMessageDetail, StoreError, shard::MessageDetail,
 };
 use mailrook_types::AccountId;
 
 use super::item::cut;
 use crate::{
     MailAccessContext,
+    attachment_ranges::{attachment_ranges, exclude_attachments},
     command_result::CommandError,
     stored_body::{CHUNK_LEN, StoredBody},
 };
@@ -39,6 +40,8 @@ pub(in crate::command) struct FetchedMessage<'s> {
     head: Option<DetailHead<'s>>,
     /// Number of body bytes that hold the header, if no item needs more; otherwise zero.
     header_len: u32,
+    /// Attachments that no item needs.
+    skipped: Vec<Range<u32>>,
     /// Offset and bytes of the chunk that was read last.
     last_read: Option<(u32, Bytes)>,
 }
@@ -93,6 +96,7 @@ impl<'s> FetchedMessage<'s> {
             detail: OnceCell::new(),
             head: None,
             header_len: 0,
+            skipped: Vec::new(),
             last_read: None,
         }
     }
@@ -104,21 +108,56 @@ impl<'s> FetchedMessage<'s> {
         self.header_len = body_start.min(self.body.size);
     }
 
+    /// Makes reads stop at the attachments that none of the items needs.
+    pub(super) fn skip_other_attachments(&mut self, items: &[FetchItem]) {
+        if (self.body.size as usize) < ATTACHMENT_LEN_MIN {
+            return;
+        }
+        let needed = self.item_ranges(items);
+        if needed.is_empty() || needed.contains(&(0..self.body.size)) {
+            return;
+        }
+        // An error recurs if an item needs the structure.
+        let Ok(detail) = self.detail() else {
+            return;
+        };
+        let mut skipped = attachment_ranges(&detail.structure);
+        skipped.retain(|part| {
+            let is_apart = |range: &Range<u32>| range.end <= part.start || part.end <= range.start;
+            needed.iter().all(is_apart)
+        });
+        self.skipped = skipped;
+    }
+
     /// Registers the reads that the items of a FETCH will need, for read-ahead.
     pub(super) fn plan_items(&self, items: &[FetchItem]) {
-        if self.body.size <= CHUNK_LEN && self.header_len == 0 {
+        if self.body.size <= CHUNK_LEN && self.header_len == 0 && self.skipped.is_empty() {
             return self.plan_range(0..self.body.size);
         }
+        let needed = self.item_ranges(items).into_iter();
+        let mut ranges: Vec<_> = needed.map(|range| self.widen(range)).collect();
+        // Such items share one read.
+        ranges.dedup();
+        ranges.into_iter().for_each(|range| self.body.plan(range));
+    }
+
+    /// Non-empty ranges of the body that the items read.
+    fn item_ranges(&self, items: &[FetchItem]) -> Vec<Range<u32>> {
         // Ignore errors here; they recur when the item is written.
         let spans = items.iter().filter_map(|item| self.item_span(item).ok()?);
-        spans.for_each(|span| self.plan_span(span));
+        let ranges = spans.map(|span| self.in_body(span));
+        ranges.filter(|range| !range.is_empty()).collect()
     }
 
     /// Registers a range for read-ahead.
     pub(in crate::command) fn plan_span(&self, span: Span) {
+        self.plan_range(self.in_body(span));
+    }
+
+    fn in_body(&self, span: Span) -> Range<u32> {
         // Offsets lie within a body, whose size fits in 32 bits.
         let in_body = |at: u64| at.saturating_sub(self.prefix.len() as u64) as u32;
-        self.plan_range(in_body(span.start)..in_body(span.end));
+        in_body(span.start)..in_body(span.end)
     }
 
     fn plan_range(&self, range: Range<u32>) {
@@ -128,14 +167,15 @@ impl<'s> FetchedMessage<'s> {
     }
 
     /// Widens a non-empty range of the body to whole chunks, or to the header, so that the reads
-    /// that follow can share the result.
+    /// that follow can share the result. Stops at skipped attachments.
     fn widen(&self, range: Range<u32>) -> Range<u32> {
         let limit = match range.end <= self.header_len {
             true => self.header_len,
             false => self.body.size,
         };
         let end = range.end.div_ceil(CHUNK_LEN).saturating_mul(CHUNK_LEN);
-        range.start - range.start % CHUNK_LEN..end.min(limit)
+        let wide = range.start - range.start % CHUNK_LEN..end.min(limit);
+        exclude_attachments(wide, &range, &self.skipped)
     }
 
     /// Range of the bytes that an item reads, if any.
@@ -409,20 +449,19 @@ impl<'s> FetchedMessage<'s> {
         }
         let chunk_start = from - from % CHUNK_LEN;
         let to = to.min(chunk_start.saturating_add(CHUNK_LEN));
-        let wanted = (from - chunk_start) as usize..(to - chunk_start) as usize;
         // Release an earlier chunk before the next is read.
         let last_read = self.last_read.take();
         let usable =
-            last_read.filter(|(at, bytes)| *at == chunk_start && wanted.end <= bytes.len());
-        let chunk = match usable {
-            Some((_, bytes)) => bytes,
+            last_read.filter(|(at, bytes)| *at <= from && (to - *at) as usize <= bytes.len());
+        let (offset, chunk) = match usable {
+            Some(read) => read,
             None => {
                 let range = self.widen(from..to);
-                self.body.read_all(range, retry_timeout).await?
+                (range.start, self.body.read_all(range, retry_timeout).await?)
             }
         };
-        let piece = chunk.slice(wanted);
-        self.last_read = Some((chunk_start, chunk));
+        let piece = chunk.slice((from - offset) as usize..(to - offset) as usize);
+        self.last_read = Some((offset, chunk));
         Ok(piece)
     }
 }

@@ -2,11 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::future::BoxFuture;
 use mailrook_imap_proto::response::ImapResponseCode;
-use mailrook_store_api::message_scan::{ScanError, SearchJob, SearchJobResult, SearchPool};
+use mailrook_store_api::message_scan::ScanError;
 use mailrook_types::AccountId;
-use tokio::sync::Semaphore;
 
 use crate::{
     MailAccessContext,
@@ -18,9 +16,6 @@ const POOL_TRIES: u32 = 100;
 
 /// Delay between attempts to submit a job to the blocking pool.
 const POOL_PAUSE: Duration = Duration::from_millis(100);
-
-/// Maximum number of messages that one search has on the blocking pool at a time, for fairness.
-const POOL_JOBS_MAX: usize = 8;
 
 /// Runs a computation over `len` bytes of an account's mail on the blocking pool, so that it does
 /// not stall the I/O threads.
@@ -59,35 +54,5 @@ impl From<ScanError> for CommandError {
             ScanError::MailboxGone => MAILBOX_GONE,
             ScanError::Overloaded => too_many_searches(),
         }
-    }
-}
-
-/// One search's share of the blocking pool.
-pub(super) struct PoolShare<'a> {
-    context: &'a MailAccessContext,
-    account: AccountId,
-    /// Free slots. The semaphore is never closed.
-    slots: Semaphore,
-}
-
-impl PoolShare<'_> {
-    pub(super) fn new(context: &MailAccessContext, account: AccountId) -> PoolShare<'_> {
-        PoolShare {
-            context,
-            account,
-            slots: Semaphore::new(POOL_JOBS_MAX),
-        }
-    }
-}
-
-impl SearchPool for PoolShare<'_> {
-    fn run(&self, job: SearchJob) -> BoxFuture<'_, Result<SearchJobResult, ScanError>> {
-        Box::pin(async move {
-            let _slot = self.slots.acquire().await;
-            let result =
-                run_on_blocking_pool(self.context, self.account, job.cost(), job, SearchJob::run)
-                    .await;
-            result.map_err(|_| ScanError::Overloaded)
-        })
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use mailrook_net::SessionEndSignal;
 use mailrook_store_api::{
-    CandidateFilter, Mailstore,
+    CandidateFilter, Mailstore, StaleReads,
     message_scan::{MessageScan, ScanCandidate, ScanLimits, ScanSource},
     shard::MessageIndexEntry,
 };
@@ -17,7 +17,6 @@ use mailrook_types::{AccountId, MailboxId, ModSeq, UidSet};
 use super::{
     bounds::SearchBounds,
     program::{SearchProgram, SearchTest, TestResult},
-    resources::PoolShare,
 };
 use crate::{
     MailAccessContext,
@@ -214,9 +213,9 @@ impl MailboxScan {
                 source: ScanSource::Mailbox(self.mailbox),
                 query: self.program.clone(),
                 limits: LIMITS,
-                pool: &PoolShare::new(&self.context, self.account),
             };
-            Box::pin(scan.mark_matches(pending, &mut hits)).await?;
+            let matching = Box::pin(scan.mark_matches(pending, &mut hits));
+            StaleReads::Details.scope(matching).await?;
         }
         let mut uids = UidSet::new();
         for (entry, _) in entries.iter().zip(hits).filter(|(_, hit)| *hit) {

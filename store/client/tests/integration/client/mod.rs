@@ -4,6 +4,7 @@
 
 mod account_removal;
 mod append_many;
+mod body_reads;
 mod cached_directory;
 mod cluster;
 mod delivery;

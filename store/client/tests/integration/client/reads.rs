@@ -112,6 +112,7 @@ async fn a_prefetch_returns_the_ranges_before_the_first_missing_body() {
     let details = store.details(account, inbox, first, 1).await;
     let (hash, missing) = (details.unwrap().unwrap()[0].hash, BlobHash([0; 32]));
     let ranges = vec![(hash, 0..7), (hash, 9..12), (missing, 0..1), (hash, 0..1)];
-    let read = store.prefetch_bodies(account, ranges).unwrap().await;
+    let mut prefetcher = store.body_prefetcher(account).unwrap();
+    let read = prefetcher.start(ranges).unwrap().await;
     assert_eq!(read, ["Subject", "one"]);
 }

@@ -39,6 +39,9 @@ const DETAIL_PAGE: usize = 64;
 /// Number of bodies read concurrently: one batch, so that it takes one round trip to a remote node.
 const IN_FLIGHT_MAX: usize = DETAIL_PAGE;
 
+/// Maximum number of emails in a call that does not queue behind bulk work: a long conversation.
+const INTERACTIVE_EMAILS_MAX: usize = 32;
+
 /// Maximum concurrent decoding tasks per call, because the store's long reads share those threads.
 const DECODING_MAX: usize = 8;
 
@@ -70,6 +73,7 @@ pub(crate) async fn get(
         account: account.id,
         fields: &fields,
         may_be_long: ids.len() <= 1,
+        is_bulk: ids.len() > INTERACTIVE_EMAILS_MAX,
         body_bytes: AtomicU64::new(0),
         decoding: Semaphore::new(DECODING_MAX),
     };
@@ -122,6 +126,8 @@ struct EmailReader<'a> {
     /// True if only one email is requested, so that the per-call limit on body bytes does not
     /// apply.
     may_be_long: bool,
+    /// True if long texts are decoded in the bulk pool.
+    is_bulk: bool,
     body_bytes: AtomicU64,
     /// Semaphore that limits concurrent decoding. Never closed.
     decoding: Semaphore,
@@ -170,10 +176,15 @@ impl EmailReader<'_> {
         }
         let _permit = self.decoding.acquire().await;
         let fields = self.fields.clone();
-        let write = tokio::task::spawn_blocking(move || {
+        let write = move || {
             message.write(&fields, &mut object);
             object
-        });
+        };
+        if self.is_bulk {
+            let written = store.bulk_pool().run(self.account, len, write).await;
+            return written.map(Some).map_err(store_error);
+        }
+        let write = tokio::task::spawn_blocking(write);
         let failed = |error| {
             store_error(StoreError::Internal(format!(
                 "cannot decode an email: {error}"

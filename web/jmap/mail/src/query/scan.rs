@@ -6,7 +6,7 @@ use std::sync::Arc;
 use mailrook_search::{MatchResult, MessageMatcher};
 use mailrook_store_api::{
     Mailstore, ParsedMessageDetail, StoreError,
-    message_scan::{MessageScan, RuntimePool, ScanCandidate, ScanLimits, ScanQuery, ScanSource},
+    message_scan::{MessageScan, ScanCandidate, ScanLimits, ScanQuery, ScanSource},
 };
 use mailrook_types::{AccountId, MailboxId, MessageId};
 
@@ -73,7 +73,6 @@ impl EmailScan<'_> {
             source: ScanSource::Emails(&ids),
             query: Arc::new(PageQuery { filter, rows }),
             limits: LIMITS,
-            pool: &RuntimePool,
         };
         scan.mark_matches(undecided, &mut hits).await?;
         Ok(hits)
