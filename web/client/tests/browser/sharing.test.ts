@@ -477,7 +477,9 @@ test("sharing: one search pages through own and team mail, and acts on the right
   }, subjects.slice(-6));
   await page.getByText("130 messages").waitFor();
 
-  await search("reunion");
+  await search("reunion 102");
+  await expectSoon(listed, ["Reunión 102"]);
+  await search("reunir mañana");
   await page.getByText("No results").waitFor();
   await search("from:me reunión");
   await expectSoon(listed, ["Reunión 102"]);

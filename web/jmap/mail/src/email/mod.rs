@@ -37,20 +37,20 @@ pub(crate) fn has_attachment(structure: &BodyPart) -> bool {
     BodyLists::new(NumberedPart::root(structure)).has_attachment
 }
 
-/// File names of a message's parts, without those inside attached messages.
-pub(crate) fn file_names(structure: &BodyPart) -> impl Iterator<Item = String> {
-    let leaves = NumberedPart::root(structure).leaves();
-    leaves.into_iter().filter_map(|part| part.name())
-}
-
-/// Text parts to display, preferring plain text.
-pub(crate) fn readable_parts(structure: &BodyPart) -> Vec<&BodyPart> {
-    let lists = BodyLists::new(NumberedPart::root(structure));
-    let texts = lists.text.into_iter().chain(lists.html);
-    texts
-        .filter(NumberedPart::is_text)
-        .map(|part| part.part)
-        .collect()
+/// `partId` and name of the part with this IMAP part number, or of the attached message that contains it.
+pub(crate) fn enclosing_part(structure: &BodyPart, section: &[u32]) -> (String, Option<String>) {
+    let mut part = NumberedPart::root(structure);
+    for number in section {
+        match (1..)
+            .zip(part.children())
+            .find(|(at, _): &(u32, _)| at == number)
+        {
+            Some((_, child)) => part = child,
+            None => break,
+        }
+    }
+    let name = part.name();
+    (part.id, name)
 }
 
 /// Decodes the stored details of a message.

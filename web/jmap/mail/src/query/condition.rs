@@ -1,6 +1,7 @@
 //! `FilterCondition` of emails (RFC 8621 §4.4.1).
 
-use mailrook_jmap::{Id, UtcDate};
+use mailrook_jmap::{Id, MethodError, MethodErrorType, UtcDate};
+use mailrook_search_text::{Field, Fields, Keyword};
 use serde::Deserialize;
 
 /// Conditions that must all match.
@@ -29,4 +30,39 @@ pub(crate) struct EmailCondition {
     pub(crate) subject: Option<String>,
     pub(crate) body: Option<String>,
     pub(crate) header: Option<Vec<String>>,
+}
+
+impl EmailCondition {
+    /// Search strings of the full-text conditions, each with the fields that it searches.
+    pub(crate) fn searches(&self) -> Vec<(&str, Fields)> {
+        let all = [
+            (&self.from, Fields::from(Field::From)),
+            (&self.to, Field::To.into()),
+            (&self.cc, Field::Cc.into()),
+            (&self.bcc, Field::Bcc.into()),
+            (&self.subject, Field::Subject.into()),
+            (&self.attachment_name, Field::FileName.into()),
+            (&self.text, Fields::ALL),
+            (&self.body, Fields::BODY),
+        ];
+        let searches = all
+            .into_iter()
+            .filter_map(|(text, fields)| Some((text.as_deref()?, fields)));
+        searches.collect()
+    }
+}
+
+/// Splits a search string into keywords.
+///
+/// # Errors
+/// `unsupportedFilter` if the string is too long.
+pub(crate) fn parse_search(text: &str, fields: Fields) -> Result<Vec<Keyword>, MethodError> {
+    if text.len() > Keyword::SEARCH_BYTES_MAX {
+        let text = format!(
+            "a search text is longer than {} bytes",
+            Keyword::SEARCH_BYTES_MAX
+        );
+        return Err(MethodError::new(MethodErrorType::UnsupportedFilter, text));
+    }
+    Ok(Keyword::parse_all(text, fields))
 }

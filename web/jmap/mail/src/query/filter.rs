@@ -6,10 +6,12 @@
 use std::collections::{HashMap, HashSet};
 
 use mailrook_jmap::{Filter, FilterOperator, MethodError, MethodErrorType};
-use mailrook_search::{EnvelopeField, MatchResult, MessageMatcher, TextMatcher, TextQuery};
+use mailrook_search::{MatchResult, MessageMatcher, TextQuery};
+use mailrook_search_text::{Fields, Keyword, KeywordMatcher, SearchedText};
+use mailrook_store_api::WordMatches;
 use mailrook_types::{MailboxId, ThreadId, Timestamp};
 
-use super::{EmailCondition, parse_words};
+use super::{EmailCondition, parse_search, parse_words};
 use crate::index::{AccountIndex, EmailRow, InternedSet, KeywordTest};
 
 /// Maximum words per filter. Each is searched for in every message that is read.
@@ -26,6 +28,8 @@ pub(crate) struct EmailFilter {
     row_tests: Vec<RowTest>,
     /// Tests that need the message's stored details or text.
     pub(crate) message_tests: Vec<MessageTest>,
+    /// Words and phrases of the full-text conditions.
+    pub(crate) searched: Vec<Keyword>,
     /// False if a change to one email can affect whether another matches.
     pub(crate) is_by_email: bool,
 }
@@ -58,8 +62,9 @@ enum RowTest {
 #[derive(Clone, Debug)]
 pub(crate) enum MessageTest {
     HasAttachment(bool),
-    FileName(Box<TextMatcher>),
-    Text(Box<MessageMatcher>),
+    Header(Box<MessageMatcher>),
+    /// Word or phrase, with its position in [`EmailFilter::searched`].
+    FullText(usize, Box<KeywordMatcher>),
 }
 
 /// Results of a message's tests.
@@ -79,6 +84,7 @@ impl EmailFilter {
             index,
             row_tests: Vec::new(),
             message_tests: Vec::new(),
+            searched: Vec::new(),
             words: 0,
             is_by_email: true,
         };
@@ -90,11 +96,12 @@ impl EmailFilter {
             root,
             row_tests: compiler.row_tests,
             message_tests: compiler.message_tests,
+            searched: compiler.searched,
             is_by_email: compiler.is_by_email,
         })
     }
 
-    /// Query for the search index; `None` if that index cannot exclude any email.
+    /// Query for the signatures of header fields; `None` if they cannot exclude any email.
     pub(crate) fn text_query(&self) -> Option<TextQuery<'_>> {
         self.text_query_of(&self.root)
     }
@@ -103,8 +110,8 @@ impl EmailFilter {
         let part = |node| self.text_query_of(node);
         match node {
             FilterNode::Message(test) => match &self.message_tests[*test] {
-                MessageTest::Text(matcher) => TextQuery::text(matcher),
-                MessageTest::HasAttachment(_) | MessageTest::FileName(_) => None,
+                MessageTest::Header(matcher) => TextQuery::text(matcher),
+                MessageTest::HasAttachment(_) | MessageTest::FullText(..) => None,
             },
             FilterNode::All(nodes) => TextQuery::all(nodes.iter().map(part)),
             FilterNode::Any(nodes) => TextQuery::any(nodes.iter().map(part)),
@@ -115,6 +122,49 @@ impl EmailFilter {
     /// Initial results, with every message test unknown.
     pub(crate) fn unknown_results(&self) -> MessageResults {
         vec![MatchResult::Unknown; self.message_tests.len()].into()
+    }
+
+    /// True if a full-text condition searches the body and attachments.
+    pub(crate) fn searches_body(&self) -> bool {
+        self.searched
+            .iter()
+            .any(|word| word.fields.intersects(Fields::BODY))
+    }
+
+    /// Overwrites the results of the full-text tests with those of the word index. Returns true if
+    /// it has decided them all.
+    pub(crate) fn look_up(
+        &self,
+        words: &WordMatches,
+        row: &EmailRow,
+        results: &mut [MatchResult],
+    ) -> bool {
+        let mut is_complete = true;
+        for (test, result) in self.message_tests.iter().zip(results) {
+            if let MessageTest::FullText(at, _) = test {
+                let holds = words.decide(*at, row.message);
+                is_complete &= holds.is_some();
+                *result = holds.map_or(MatchResult::Unknown, MatchResult::from);
+            }
+        }
+        is_complete
+    }
+
+    /// Runs the open full-text tests on an email's text, until the filter is decided.
+    pub(crate) fn test_text(
+        &self,
+        text: &SearchedText,
+        row: &EmailRow,
+        results: &mut [MatchResult],
+    ) {
+        for (at, test) in self.message_tests.iter().enumerate() {
+            if let MessageTest::FullText(_, matcher) = test
+                && results[at] == MatchResult::Unknown
+                && self.decide(row, results).is_none()
+            {
+                results[at] = matcher.matches(text).into();
+            }
+        }
     }
 
     /// Evaluates the filter from the index and the known results; `None` if undetermined.
@@ -175,6 +225,7 @@ struct FilterCompiler<'i> {
     index: &'i AccountIndex,
     row_tests: Vec<RowTest>,
     message_tests: Vec<MessageTest>,
+    searched: Vec<Keyword>,
     words: usize,
     is_by_email: bool,
 }
@@ -210,14 +261,15 @@ impl FilterCompiler<'_> {
             has_keyword,
             not_keyword,
             has_attachment,
-            attachment_name,
-            text,
-            from,
-            to,
-            cc,
-            bcc,
-            subject,
-            body,
+            // These are in `searches`.
+            attachment_name: _,
+            text: _,
+            from: _,
+            to: _,
+            cc: _,
+            bcc: _,
+            subject: _,
+            body: _,
             header,
         } = condition;
         let mut nodes = Vec::new();
@@ -266,36 +318,27 @@ impl FilterCompiler<'_> {
         if let Some(has_attachment) = has_attachment {
             nodes.push(self.message(MessageTest::HasAttachment(*has_attachment)));
         }
-        if let Some(text) = attachment_name {
-            let test = |word: &str| MessageTest::FileName(Box::new(TextMatcher::new(word)));
-            nodes.push(self.each_word(text, test)?);
-        }
-        let fields = [
-            (from, EnvelopeField::From),
-            (to, EnvelopeField::To),
-            (cc, EnvelopeField::Cc),
-            (bcc, EnvelopeField::Bcc),
-            (subject, EnvelopeField::Subject),
-        ];
-        for (text, field) in fields {
-            if let Some(text) = text {
-                nodes.push(self.words(text, |word| MessageMatcher::for_envelope(field, word))?);
+        for (text, fields) in condition.searches() {
+            for word in parse_search(text, fields)? {
+                self.count_word()?;
+                let matcher = Box::new(KeywordMatcher::new(&word));
+                let test = MessageTest::FullText(self.searched.len(), matcher);
+                nodes.push(self.message(test));
+                self.searched.push(word);
             }
-        }
-        if let Some(text) = text {
-            nodes.push(self.words(text, MessageMatcher::for_text)?);
-        }
-        if let Some(text) = body {
-            nodes.push(self.words(text, MessageMatcher::for_body)?);
         }
         match header.as_deref() {
             None => {}
             Some([name]) => {
                 let test = MessageMatcher::for_header(name, "");
-                nodes.push(self.message(MessageTest::Text(Box::new(test))));
+                nodes.push(self.message(MessageTest::Header(Box::new(test))));
             }
             Some([name, text]) => {
-                nodes.push(self.words(text, |word| MessageMatcher::for_header(name, word))?);
+                for word in parse_words(text) {
+                    self.count_word()?;
+                    let test = MessageMatcher::for_header(name, &word);
+                    nodes.push(self.message(MessageTest::Header(Box::new(test))));
+                }
             }
             Some(_) => {
                 let text = "the \"header\" condition requires one or two strings";
@@ -337,28 +380,13 @@ impl FilterCompiler<'_> {
         Ok(self.row(RowTest::Threads(threads)))
     }
 
-    /// Compiles a text condition, all of whose words must occur.
-    fn words(
-        &mut self,
-        text: &str,
-        test: impl Fn(&str) -> MessageMatcher,
-    ) -> Result<FilterNode, MethodError> {
-        self.each_word(text, |word| MessageTest::Text(Box::new(test(word))))
-    }
-
-    fn each_word(
-        &mut self,
-        text: &str,
-        test: impl Fn(&str) -> MessageTest,
-    ) -> Result<FilterNode, MethodError> {
-        let words = parse_words(text);
-        self.words += words.len();
+    fn count_word(&mut self) -> Result<(), MethodError> {
+        self.words += 1;
         if self.words > WORDS_MAX {
             let text = format!("the filter has more than {WORDS_MAX} words");
             return Err(MethodError::new(MethodErrorType::UnsupportedFilter, text));
         }
-        let nodes = words.iter().map(|word| self.message(test(word)));
-        Ok(FilterNode::All(nodes.collect()))
+        Ok(())
     }
 }
 

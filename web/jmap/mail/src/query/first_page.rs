@@ -53,6 +53,7 @@ pub(super) async fn find(
         modseq,
         state,
         can_calculate_changes: true,
+        is_indexing: false,
         is_by_email: !search.collapse_threads,
     }))
 }

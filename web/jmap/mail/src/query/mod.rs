@@ -1,7 +1,8 @@
 //! `Email/query` and `Email/queryChanges` (RFC 8621 §4.4 and §4.5).
 //!
-//! `filter` compiles the conditions into tests. Most need only the account's index. `scan` runs the
-//! rest on the remaining messages, in result order, and stops when the requested window is full.
+//! `filter` compiles the conditions into tests. Most need only the account's index, and the word
+//! index decides most text conditions. `scan` runs the rest on the remaining messages, in result
+//! order, and stops when the requested window is full.
 //! `first_page` responds to a client's usual first query before the index is loaded.
 
 mod changes;
@@ -15,7 +16,7 @@ mod words;
 
 pub(crate) use self::{
     changes::query_changes,
-    condition::EmailCondition,
+    condition::{EmailCondition, parse_search},
     filter::EmailFilter,
     run::query,
     sort::{SORT_PROPERTIES, SortKeyCache},

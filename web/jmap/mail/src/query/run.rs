@@ -6,7 +6,7 @@ use mailrook_jmap::{
     Arguments, CallContext, Comparator, Filter, Invocation, MethodError, QueryArguments,
     QueryResponse,
 };
-use mailrook_store_api::{CandidateFilter, StoreError};
+use mailrook_store_api::{CandidateFilter, StoreError, WordMatches};
 use mailrook_types::{MailboxId, MessageId, ModSeq, ThreadId};
 use rustc_hash::FxHashSet;
 
@@ -86,7 +86,11 @@ pub(crate) async fn query(
         total: query.calculate_total.then_some(found.emails.len() as u64),
         limit: (is_cut && query.limit != Some(limit)).then_some(limit),
     };
-    Ok(vec![Invocation::reply("Email/query", &response)])
+    let mut reply = Invocation::reply("Email/query", &response);
+    if found.is_indexing {
+        reply.arguments.insert("isIndexing".to_owned(), true.into());
+    }
+    Ok(vec![reply])
 }
 
 /// Search for emails.
@@ -108,6 +112,8 @@ pub(super) struct FoundEmails {
     pub(super) state: String,
     /// True if changes to the result can be derived from email changes.
     pub(super) can_calculate_changes: bool,
+    /// True if some attachments could not be searched yet.
+    pub(super) is_indexing: bool,
     /// False if a change of one email can add, remove or move another one.
     pub(super) is_by_email: bool,
 }
@@ -129,6 +135,7 @@ impl EmailSearch<'_> {
                     None => index.modseq.to_string(),
                 },
                 can_calculate_changes: filter.message_tests.is_empty(),
+                is_indexing: false,
                 is_by_email: filter.is_by_email && order.is_by_email && !self.collapse_threads,
             };
             let rows = possible_rows(&index, &filter, &order);
@@ -145,11 +152,22 @@ impl EmailSearch<'_> {
         };
         let is_in_order = order.by_received_alone().is_some();
         if !filter.message_tests.is_empty() {
+            let newest = candidates.iter().map(|one| one.row.message).max();
+            let words = match newest {
+                Some(newest) if !filter.searched.is_empty() => {
+                    store
+                        .find_words(account.id, newest, filter.searched.clone())
+                        .await
+                }
+                _ => WordMatches::default(),
+            };
             let scan = EmailScan {
                 store,
                 account: account.id,
                 filter: Arc::new(filter),
+                words,
             };
+            found.is_indexing = scan.awaits_extraction(&candidates);
             // If the messages still have to be sorted, the search cannot stop early.
             let wanted = if is_in_order { self.wanted } else { usize::MAX };
             candidates = self
@@ -192,7 +210,7 @@ impl EmailSearch<'_> {
         let (mut rest, mut batch_len) = (&candidates[..], FIRST_BATCH);
         while !rest.is_empty() && count < wanted {
             let (batch, later) = rest.split_at(rest.len().min(batch_len));
-            let mut batch = batch.to_vec();
+            let mut batch = scan.preselect(batch);
             if let Some(filter) = &mut filter {
                 let location = |candidate: &Candidate| (candidate.mailbox, candidate.row.uid);
                 filter.retain(&mut batch, location).await?;

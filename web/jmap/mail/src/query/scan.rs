@@ -1,23 +1,25 @@
-//! Message tests that the index cannot evaluate: attachments and text. The store's `message_scan`
-//! reads the messages.
+//! Message tests that the account's index cannot evaluate. Full-text tests use the word index, and
+//! read the text of unindexed emails and of the candidates for a phrase. The store's `message_scan`
+//! runs the others.
 
-use std::sync::Arc;
+use std::{collections::HashMap, sync::Arc};
 
+use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_search::{MatchResult, MessageMatcher};
+use mailrook_search_text::SearchedText;
 use mailrook_store_api::{
-    Mailstore, ParsedMessageDetail, StoreError,
+    Mailstore, ParsedMessageDetail, StoreError, WordMatches,
     message_scan::{MessageScan, ScanCandidate, ScanLimits, ScanQuery, ScanSource},
+    shard::EmailRecord,
+    with_searched_text,
 };
-use mailrook_types::{AccountId, MailboxId, MessageId};
+use mailrook_types::{AccountId, BodyPart, MailboxId, MessageId};
 
 use super::{
-    filter::{EmailFilter, MessageTest},
+    filter::{EmailFilter, MessageResults, MessageTest},
     run::PAGE_MAX,
 };
-use crate::{
-    email::{file_names, has_attachment},
-    index::EmailRow,
-};
+use crate::{email::has_attachment, index::EmailRow};
 
 const LIMITS: ScanLimits = ScanLimits {
     signature_page: PAGE_MAX as u32,
@@ -39,6 +41,8 @@ pub(crate) struct EmailScan<'s> {
     pub(crate) store: &'s dyn Mailstore,
     pub(crate) account: AccountId,
     pub(crate) filter: Arc<EmailFilter>,
+    /// Reply of the word index. It also covers emails that the user cannot read.
+    pub(crate) words: WordMatches,
 }
 
 /// Filter with the rows of one page of candidates.
@@ -48,12 +52,29 @@ struct PageQuery {
 }
 
 impl EmailScan<'_> {
+    /// Returns the candidates that the word index does not exclude.
+    pub(crate) fn preselect(&self, candidates: &[Candidate]) -> Vec<Candidate> {
+        let mut results = self.filter.unknown_results();
+        let may_match = |candidate: &Candidate| {
+            self.filter
+                .look_up(&self.words, &candidate.row, &mut results);
+            self.filter.decide(&candidate.row, &results) != Some(false)
+        };
+        candidates.iter().copied().filter(may_match).collect()
+    }
+
+    /// True if the filter searches attachments, and those of a candidate cannot be searched yet.
+    pub(crate) fn awaits_extraction(&self, candidates: &[Candidate]) -> bool {
+        let awaits = |candidate: &Candidate| self.words.awaits_extraction(candidate.row.message);
+        self.filter.searches_body() && candidates.iter().any(awaits)
+    }
+
     /// Returns for each candidate whether it matches. A concurrently destroyed email does not.
     pub(crate) async fn decide(&self, candidates: &[Candidate]) -> Result<Vec<bool>, StoreError> {
         let mut hits = vec![false; candidates.len()];
         let mut undecided = Vec::new();
-        for (at, Candidate { row, mailbox }) in candidates.iter().enumerate() {
-            let results = self.filter.unknown_results();
+        for (at, results) in self.test_full_text(candidates).await? {
+            let Candidate { row, mailbox } = &candidates[at];
             match self.filter.decide(row, &results) {
                 Some(holds) => hits[at] = holds,
                 None => undecided.push(ScanCandidate {
@@ -77,24 +98,69 @@ impl EmailScan<'_> {
         scan.mark_matches(undecided, &mut hits).await?;
         Ok(hits)
     }
+
+    /// Runs the full-text tests. Returns the position and results of each candidate that still exists.
+    async fn test_full_text(
+        &self,
+        candidates: &[Candidate],
+    ) -> Result<Vec<(usize, MessageResults)>, StoreError> {
+        let (mut tested, mut unread) = (Vec::new(), HashMap::new());
+        for (at, Candidate { row, .. }) in candidates.iter().enumerate() {
+            let mut results = self.filter.unknown_results();
+            if self.filter.look_up(&self.words, row, &mut results)
+                || self.filter.decide(row, &results).is_some()
+            {
+                tested.push((at, results));
+            } else {
+                unread.insert(row.message, (at, results));
+            }
+        }
+        let mut ids: Vec<MessageId> = unread.keys().copied().collect();
+        ids.sort_unstable();
+        for page in ids.chunks(LIMITS.detail_page as usize) {
+            let emails = self.store.emails(self.account, page.to_vec(), true).await?;
+            let mut reads = Vec::new();
+            for email in emails.unwrap_or_default() {
+                if let Some((at, results)) = unread.remove(&email.message) {
+                    reads.push(self.read_text(email, at, candidates[at].row, results));
+                }
+            }
+            let reads = stream::iter(reads).buffer_unordered(LIMITS.in_flight);
+            let read: Vec<Option<(usize, MessageResults)>> = reads.try_collect().await?;
+            tested.extend(read.into_iter().flatten());
+        }
+        Ok(tested)
+    }
+
+    async fn read_text(
+        &self,
+        email: EmailRecord,
+        at: usize,
+        row: EmailRow,
+        mut results: MessageResults,
+    ) -> Result<Option<(usize, MessageResults)>, StoreError> {
+        let (filter, needs_body) = (Arc::clone(&self.filter), self.filter.searches_body());
+        let test = move |text: &SearchedText, _: &BodyPart| {
+            filter.test_text(text, &row, &mut results);
+            (at, results)
+        };
+        with_searched_text(self.store, self.account, email, needs_body, test).await
+    }
 }
 
 impl ScanQuery for PageQuery {
     fn text_test(&self, test: usize) -> Option<&MessageMatcher> {
         match &self.filter.message_tests[test] {
-            MessageTest::Text(matcher) => Some(matcher),
-            MessageTest::HasAttachment(_) | MessageTest::FileName(_) => None,
+            MessageTest::Header(matcher) => Some(matcher),
+            MessageTest::HasAttachment(_) | MessageTest::FullText(..) => None,
         }
     }
 
     fn test_detail(&self, test: usize, _: &[u8], detail: &ParsedMessageDetail) -> bool {
         match &self.filter.message_tests[test] {
             MessageTest::HasAttachment(wanted) => has_attachment(&detail.structure) == *wanted,
-            MessageTest::FileName(word) => {
-                file_names(&detail.structure).any(|name| word.matches_str(&name))
-            }
-            // The scan runs the text tests.
-            MessageTest::Text(_) => false,
+            // The scan runs the header tests, and full-text tests are decided before it.
+            MessageTest::Header(_) | MessageTest::FullText(..) => false,
         }
     }
 
@@ -118,5 +184,59 @@ impl ScanQuery for PageQuery {
             }
         }
         false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mailrook_jmap::Filter;
+    use mailrook_store_api::{KeywordMatches, MessageSet};
+    use mailrook_types::SystemFlags;
+
+    use super::*;
+    use crate::{query::EmailCondition, tests::Rig};
+
+    #[tokio::test]
+    async fn only_emails_that_the_word_index_leaves_open_are_read() {
+        let rig = Rig::new().await;
+        for (second, text) in (1..).zip(["e-mail", "letter", "mail e", "e mail"]) {
+            let raw = format!("Subject: x\r\n\r\n{text}\r\n");
+            rig.append("INBOX", &raw, second, SystemFlags::NONE).await;
+        }
+        let index = rig.methods.open_own(AccountId(1)).index().await.unwrap();
+        let filter = Filter::Condition(EmailCondition {
+            text: Some("e-mail".to_owned()),
+            ..EmailCondition::default()
+        });
+        let filter = EmailFilter::compile(Some(&filter), &index.get()).unwrap();
+        let candidate = |row: &EmailRow| Candidate {
+            row: *row,
+            mailbox: MailboxId(1),
+        };
+        let all: Vec<Candidate> = index.get().by_received().map(candidate).collect();
+        let set = |some: &[Candidate]| {
+            MessageSet::from_ascending(some.iter().map(|one| one.row.message.0))
+        };
+        let scan = EmailScan {
+            store: &rig.store,
+            account: AccountId(1),
+            filter: Arc::new(filter),
+            words: WordMatches {
+                indexed: set(&all[..3]),
+                extracts: true,
+                keywords: vec![KeywordMatches {
+                    certain: set(&all[..1]),
+                    possible: set(&all[2..3]),
+                }],
+                ..WordMatches::default()
+            },
+        };
+        let reads = || (rig.store.mail_queries(), rig.store.body_reads());
+        let before = reads();
+        assert_eq!(scan.decide(&all[..2]).await.unwrap(), [true, false]);
+        assert_eq!(reads(), before);
+        assert_eq!(scan.decide(&all).await.unwrap(), [true, false, false, true]);
+        assert_eq!(scan.preselect(&all).len(), 3);
+        assert!(scan.awaits_extraction(&all) && !scan.awaits_extraction(&all[..3]));
     }
 }

@@ -1,4 +1,4 @@
-//! Words and phrases of a text to search for (RFC 8621 §4.4.1).
+//! Words and phrases of a substring search, in header fields and contacts (RFC 8621 §4.4.1).
 
 /// Splits a search string at white space, keeping quoted phrases together. All words must occur.
 ///

@@ -139,6 +139,46 @@ async fn each_condition() {
 }
 
 #[tokio::test]
+async fn text_conditions_match_visible_words_and_their_forms() {
+    let rig = Rig::new().await;
+    let mails = [
+        "Subject: a\r\nFrom: García <ann@client.example>\r\nList-Id: <staff.x.test>\r\nMessage-ID: <1@x.test>\r\n\
+         Content-Type: text/html; charset=utf-8\r\nContent-Transfer-Encoding: quoted-printable\r\n\r\n\
+         <blockquote>Reuni=C3=B3n: lunch, one invoice with VAT</blockquote>",
+        "Subject: b\r\nFrom: joann@client.example\r\n\r\nA private table for lunch. Invoices follow.",
+        "Subject: c\r\nContent-Type: application/vnd.ms-excel; name=prices.csv\r\n\r\n1,walnut",
+    ];
+    for (second, raw) in (1..).zip(mails) {
+        rig.append("INBOX", raw, second, SystemFlags::NONE).await;
+    }
+    let no_table = json!({"operator": "NOT", "conditions": [{"text": "table"}]});
+    for (filter, expected) in [
+        (json!({"text": "quote"}), ""),
+        (json!({"text": "staff"}), ""),
+        (
+            json!({"operator": "AND", "conditions": [{"text": "lunch"}, no_table]}),
+            "a",
+        ),
+        (json!({"text": "reunion garcia"}), "a"),
+        (json!({"text": "vat"}), "a"),
+        (json!({"body": "invoices"}), "ba"),
+        (json!({"body": "“invoices”"}), "b"),
+        (json!({"from": "ann@client.example"}), "a"),
+        (json!({"from": "@client.example"}), "ba"),
+        (json!({"text": "walnut", "hasAttachment": true}), "c"),
+        (json!({"attachmentName": ".csv"}), "c"),
+        (
+            json!({"text": "lunch", "header": ["List-Id", "staff"]}),
+            "a",
+        ),
+        (json!({"header": ["Message-ID", "<1@x.test>"]}), "a"),
+    ] {
+        let found = find(&rig, json!({"filter": filter})).await;
+        assert_eq!(found, expected, "{filter}");
+    }
+}
+
+#[tokio::test]
 async fn each_order() {
     let rig = filled().await;
     for (sort, expected) in [
@@ -258,23 +298,35 @@ async fn the_search_index_saves_reads_and_changes_no_result() {
     let scan = Rig::over(rig.store.connect_with_search_index(SearchIndex::new(0)));
     let either = |a: Value, b: Value| json!({"operator": "OR", "conditions": [a, b]});
     for filter in [
-        json!({"text": "rown dog"}),
-        either(json!({"body": "towel"}), json!({"from": "jürgen"})),
-        either(json!({"body": "towel"}), json!({"hasKeyword": "$flagged"})),
-        json!({"operator": "NOT", "conditions": [{"body": "fox"}]}),
+        json!({"header": ["From", "ert@y.test"], "text": "panic"}),
+        either(
+            json!({"header": ["From", "bert"]}),
+            json!({"header": ["From", "jürgen"]}),
+        ),
+        either(
+            json!({"header": ["From", "bert"]}),
+            json!({"from": "jürgen"}),
+        ),
+        either(
+            json!({"header": ["From", "bert"]}),
+            json!({"hasKeyword": "$flagged"}),
+        ),
+        json!({"operator": "NOT", "conditions": [{"header": ["From", "zoe"]}]}),
     ] {
         let arguments = json!({"filter": filter});
         let expected = scan.query(arguments.clone()).await;
         assert!(!expected.is_empty());
         assert_eq!(rig.query(arguments).await, expected, "{filter}");
     }
-    let raw = "Subject: f\r\n\r\ntowel\r\n";
+    let raw = "From: bert@y.test\r\n\r\n";
     rig.append("INBOX", raw, 9 * 86_400, SystemFlags::NONE)
         .await;
     let queries = async |rig: &Rig| {
         let before = rig.store.mail_queries();
         assert_eq!(
-            rig.query(json!({"filter": {"text": "towel"}})).await.len(),
+            rig.query(json!({"filter": {"header": ["From", "bert"]}}))
+                .await
+                .len(),
             2
         );
         rig.store.mail_queries() - before

@@ -15,7 +15,7 @@ async fn words_are_marked_where_they_were_found() {
         .await;
     let ids = rig.query(json!({})).await;
     let filter = json!({"operator": "AND", "conditions": [
-        {"text": "foo"}, {"operator": "NOT", "conditions": [{"text": "competition"}]},
+        {"text": "foo*"}, {"operator": "NOT", "conditions": [{"text": "competition"}]},
     ]});
     let arguments = json!({"filter": filter, "emailIds": [ids[0], ids[1], "e99"]});
     let response = rig.call("SearchSnippet/get", arguments).await.unwrap();
@@ -23,8 +23,8 @@ async fn words_are_marked_where_they_were_found() {
         {"emailId": ids[0], "subject": null, "preview": null},
         {
             "emailId": ids[1],
-            "subject": "The <mark>Foo</mark>sball competition",
-            "preview": "each year the <mark>foo</mark>sball &lt;script&gt; competition",
+            "subject": "The <mark>Foosball</mark> competition",
+            "preview": "each year the <mark>foosball</mark> &lt;script&gt; competition",
         },
     ]);
     assert_eq!(response["list"], expected);
@@ -32,4 +32,24 @@ async fn words_are_marked_where_they_were_found() {
     let arguments = json!({"filter": {"text": "foo"}, "emailIds": [ids[0]]});
     let response = rig.call("SearchSnippet/get", arguments).await.unwrap();
     assert_eq!(response["notFound"], json!(null));
+}
+
+#[tokio::test]
+async fn snippet_names_the_matched_words_and_attachments() {
+    let rig = Rig::new().await;
+    let raw = "Subject: Invoices\r\nContent-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\n\r\nhello\r\n\
+        --b\r\nContent-Type: image/png; name=invoice.png\r\n\r\nx\r\n\
+        --b\r\nContent-Type: message/rfc822\r\n\r\nSubject: x\r\n\r\nI invoiced it\r\n--b--\r\n";
+    rig.append("INBOX", raw, 1, SystemFlags::NONE).await;
+    let arguments = json!({"filter": {"text": "invoice"}, "emailIds": ["e1"], "withMatches": true});
+    let response = rig.call("SearchSnippet/get", arguments).await.unwrap();
+    let expected = json!([{
+        "emailId": "e1",
+        "subject": "<mark>Invoices</mark>",
+        "preview": "I <mark>invoiced</mark> it",
+        "previewPartId": "3",
+        "matches": ["Invoices"],
+        "attachments": [{"partId": "3", "name": null}, {"partId": "2", "name": "invoice.png"}],
+    }]);
+    assert_eq!(response["list"], expected);
 }
