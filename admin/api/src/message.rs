@@ -97,6 +97,9 @@ pub struct MessageSearch {
     pub message_id: Option<String>,
     /// Text to search for in the header or the body.
     pub text: Option<String>,
+    /// Like `text`, but only in names and addresses, the subject, file names and displayed text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub visible_text: Option<String>,
     /// Earliest time of arrival, in milliseconds since 1970.
     pub since: Option<Timestamp>,
     /// Selects messages that arrived before this time, in milliseconds since 1970.
@@ -202,6 +205,7 @@ impl MessageSearch {
             ("subject", &self.subject),
             ("message-id", &self.message_id),
             ("text", &self.text),
+            ("visible-text", &self.visible_text),
         ];
         (all.into_iter()).filter_map(|(name, text)| Some((name, text.as_deref()?)))
     }

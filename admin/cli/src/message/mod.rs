@@ -52,6 +52,9 @@ pub struct SearchArguments {
     /// Text anywhere in the header or the body
     #[arg(long, value_name = "TEXT")]
     text: Option<String>,
+    /// Like --text, but ignoring markup and hidden header fields
+    #[arg(long, value_name = "TEXT")]
+    visible_text: Option<String>,
     /// Match messages that arrived at or after this time: 2d, "yesterday 14:00", 2026-12-01
     #[arg(long, value_name = "TIME", value_parser = parse_past)]
     since: Option<Timestamp>,
@@ -72,6 +75,7 @@ impl SearchArguments {
             subject: self.subject.clone(),
             message_id: self.message_id.clone(),
             text: self.text.clone(),
+            visible_text: self.visible_text.clone(),
             since: self.since,
             before: self.before,
             after: None,

@@ -42,8 +42,8 @@ struct Removal<'a> {
 pub fn run_remove(arguments: &RemoveArguments, context: &Context) -> Result<(), CliError> {
     let (search, output) = (arguments.search.to_search(), &context.output);
     if !search.has_criterion() {
-        let text = "select the messages with --sender, --recipient, --subject, --message-id, --text, --since \
-                    or --until";
+        let text = "select the messages with --sender, --recipient, --subject, --message-id, --text, \
+                    --visible-text, --since or --until";
         return Err(CliError::Usage(text.to_owned()));
     }
     if output.is_json() && !arguments.yes && !arguments.dry_run {

@@ -53,6 +53,8 @@ impl Criteria {
             (search.to.as_deref()).map(|text| address_matchers(&recipients, text)),
             (search.subject.as_deref()).map(|text| vec![subject(text.trim())]),
             (search.text.as_deref()).map(|text| vec![MessageMatcher::for_text(text.trim())]),
+            (search.visible_text.as_deref())
+                .map(|text| vec![MessageMatcher::for_visible_text(text.trim())]),
         ];
         let (mut matchers, mut ranges) = (Vec::new(), Vec::new());
         for any in texts.into_iter().flatten() {

@@ -132,6 +132,28 @@ async fn each_criterion_selects_its_messages() {
 }
 
 #[tokio::test]
+async fn visible_text_is_literal_and_ignores_markup() {
+    let server = site().await;
+    let raw = "DKIM-Signature: x\r\nFrom: eve@c.test\r\nContent-Type: text/html\r\n\r\n\
+               <blockquote>Your <b>invoice</b>, Jos&eacute;</blockquote>\r\n";
+    deliver(&server, (ANN, "INBOX"), 1, "Received: by relay\r\n", raw).await;
+    for (text, visible, anywhere) in [
+        ("your INVOICE, josé", 1, 1),
+        ("eve@c.test", 1, 1),
+        ("quote", 0, 1),
+        ("signature", 0, 1),
+        ("relay", 0, 1),
+        ("jose", 0, 1),
+        ("invoices", 0, 0),
+    ] {
+        for (field, count) in [("visible_text", visible), ("text", anywhere)] {
+            let messages = found(&server, json!({field: text})).await;
+            assert_eq!(messages.len(), count, "{field} {text}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn pages_cover_each_message_once() {
     let server = site().await;
     let text = "Subject: x\r\n\r\ntext\r\n";

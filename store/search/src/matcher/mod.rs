@@ -8,6 +8,7 @@ mod envelope;
 mod searched_parts;
 
 use mailrook_mime::SearchScope;
+use mailrook_search_text::SearchedText;
 use mailrook_types::BodyPart;
 
 pub use self::{
@@ -61,6 +62,8 @@ enum TextScope {
     Body,
     /// Headers and bodies.
     Text,
+    /// Headers and bodies, as far as a reader sees them, with the unfolded search text.
+    VisibleText(String),
 }
 
 impl MessageMatcher {
@@ -115,6 +118,14 @@ impl MessageMatcher {
         }
     }
 
+    /// Like `TEXT`, but the match must also be in the [`SearchedText`], not in markup or hidden fields.
+    pub fn for_visible_text(needle: &str) -> MessageMatcher {
+        MessageMatcher {
+            scope: TextScope::VisibleText(needle.to_owned()),
+            matcher: TextMatcher::new(needle),
+        }
+    }
+
     /// True if the result depends only on a header field.
     pub fn is_for_header(&self) -> bool {
         matches!(
@@ -156,14 +167,14 @@ impl MessageMatcher {
         match self.scope {
             TextScope::Field { .. } | TextScope::Addresses(..) => SearchScope::Header,
             TextScope::Body => SearchScope::Body,
-            TextScope::Text => SearchScope::Text,
+            TextScope::Text | TextScope::VisibleText(_) => SearchScope::Text,
         }
     }
 
     pub(crate) fn may_be_in_prefix(&self) -> bool {
         match self.scope {
             TextScope::Field { in_prefix, .. } => in_prefix,
-            TextScope::Addresses(..) | TextScope::Body => false,
+            TextScope::Addresses(..) | TextScope::Body | TextScope::VisibleText(_) => false,
             TextScope::Text => true,
         }
     }
@@ -185,7 +196,7 @@ impl MessageMatcher {
         match &self.scope {
             _ if prefix.is_empty() => false,
             TextScope::Field { name, .. } => self.matcher.matches_header_field(prefix, name),
-            TextScope::Addresses(..) | TextScope::Body => false,
+            TextScope::Addresses(..) | TextScope::Body | TextScope::VisibleText(_) => false,
             TextScope::Text => self.matcher.matches_text(prefix, &prefix_structure(prefix)),
         }
     }
@@ -211,7 +222,7 @@ impl MessageMatcher {
             TextScope::Addresses(field, address) => {
                 Some(address.matches_header_field(raw_header, field.name()))
             }
-            TextScope::Body | TextScope::Text => None,
+            TextScope::Body | TextScope::Text | TextScope::VisibleText(_) => None,
         }
     }
 
@@ -222,6 +233,10 @@ impl MessageMatcher {
             TextScope::Addresses(field, address) => address.matches_header_field(raw, field.name()),
             TextScope::Body => self.matcher.matches_body(raw, structure),
             TextScope::Text => self.matcher.matches_text(raw, structure),
+            TextScope::VisibleText(needle) => {
+                self.matcher.matches_text(raw, structure)
+                    && SearchedText::from_message(raw, structure).contains_literal(needle)
+            }
         }
     }
 }

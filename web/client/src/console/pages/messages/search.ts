@@ -19,7 +19,12 @@ export const CRITERIA: Field[] = [
 ];
 
 /** Command-line options that are not named after their field. */
-const OPTIONS: Record<string, string> = { from: "--sender", to: "--recipient", before: "--until" };
+const OPTIONS: Record<string, string> = {
+  from: "--sender",
+  to: "--recipient",
+  text: "--visible-text",
+  before: "--until",
+};
 
 export const MESSAGE_COLUMNS: Column<FoundMessage>[] = [
   { title: "Account", value: (row) => row.account },
@@ -42,7 +47,7 @@ export function searchRequest(query: URLSearchParams) {
     from,
     to,
     subject,
-    text,
+    visible_text: text,
     message_id,
     since: queryTime(query, "since"),
     before: queryTime(query, "before"),
