@@ -15,6 +15,12 @@ pub fn install_budget(bytes: u64) {
     BUDGET.get_or_init(|| bytes);
 }
 
+/// Memory of the process that extracts a document's text, in bytes. Like other working memory, it is
+/// outside the budget: by default, a third of what the budget leaves.
+pub fn extraction_bytes() -> u64 {
+    (BUDGET.get().copied().unwrap_or(u64::MAX) / 5).clamp(64 << 20, 256 << 20)
+}
+
 struct Rule {
     min_mib: u64,
     per_mille: u64,
@@ -93,7 +99,9 @@ shares! {
     /// POP3's listings, at about 8 bytes per message.
     Pop3Listings: 1..=64, 7;
     /// JMAP's indexes of accounts, at about 50 bytes per email.
-    JmapIndexes: 2..=256, 34;
+    JmapIndexes: 1..=256, 27;
+    /// Summaries of the word index's files, and recently extracted text.
+    WordIndex: 1..=64, 7;
     /// JMAP's sort keys.
     JmapSortKeys: 1..=64, 7;
     /// Emails of shared accounts that JMAP clients have read.

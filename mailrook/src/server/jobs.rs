@@ -57,6 +57,9 @@ pub(super) fn start(
 
 fn start_store_jobs(jobs: &mut Supervisor, running: &Arc<RunningServer>, services: &Services) {
     let store = &services.store;
+    if let Some(words) = &store.words {
+        words.start_jobs(jobs);
+    }
     jobs.spawn_graceful(
         "backup-schedule",
         Arc::clone(&running.backups),

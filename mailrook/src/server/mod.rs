@@ -48,6 +48,7 @@ mod store;
 mod tests;
 mod verdict_counters;
 mod web;
+mod word_index;
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 

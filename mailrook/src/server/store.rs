@@ -43,6 +43,7 @@ use super::{
     formation::{converge, node_setup},
     random,
     startup_status::{OPENING, StartupStatus},
+    word_index::NodeWordIndex,
 };
 use crate::process;
 
@@ -72,6 +73,8 @@ pub struct StoreServices {
     pub node: Arc<Node>,
     /// Client of the store for front ends.
     pub client: StoreClient,
+    /// Word index, unless it is turned off.
+    pub words: Option<NodeWordIndex>,
     /// Client with a shorter timeout, for status requests.
     pub looking: StoreClient,
     /// Network to the other nodes.
@@ -191,7 +194,9 @@ impl StoreServices {
         let deadline = LOOK_MAX;
         let looking = client.sibling(reach, random()?, StoreClientOptions { deadline });
         let member = member(config, levels);
+        let words = NodeWordIndex::open(config, &node, &client).await;
         let store = StoreServices {
+            words,
             cluster: links.map(|links| ClusterServices::join(links, &node, &client, member)),
             node,
             client,

@@ -95,6 +95,16 @@ fn erased_mail_remains_in_no_file_on_any_node() {
     let mut imap = login(node);
     append(&mut imap, DELETED);
     append(&mut imap, KEPT);
+    // The word index has words in lower case.
+    let word = DELETED[2..].to_lowercase();
+    for name in ["n1", "n2", "n3"] {
+        until("the word index", || {
+            let dir = format!("{name}/store/words");
+            let is_indexed =
+                machines.data(&dir).exists() && has_markers(&machines, &dir, &[word.as_str()]);
+            is_indexed.then_some(()).ok_or(name.to_owned())
+        });
+    }
     // This also moves all messages from the log into the same files.
     let printed = node.done(&["erase-deleted"]);
     assert!(
@@ -136,6 +146,7 @@ fn erased_mail_remains_in_no_file_on_any_node() {
     });
     for name in ["n1", "n2", "n3"] {
         assert!(!has_markers(&machines, name, &[DELETED]), "{name}");
+        assert!(!has_markers(&machines, name, &[word.as_str()]), "{name}");
         assert!(
             has_markers(&machines, name, &[KEPT, DETAIL_TABLE]),
             "{name}"

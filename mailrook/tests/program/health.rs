@@ -356,6 +356,20 @@ fn backup_failures_show_in_every_health_report() {
 }
 
 #[test]
+#[ignore = "needs --long"]
+fn unwritable_word_index_shows_in_every_health_report() {
+    Cluster::start(|_| String::new()).break_each(&[Failure {
+        subsystem: "server",
+        says: "The word index of n3 cannot be updated",
+        cause: |cluster| {
+            fs::write(cluster.path("n3/store/words"), "").unwrap();
+            cluster.submit(USER);
+        },
+        repair: |cluster| fs::remove_file(cluster.path("n3/store/words")).unwrap(),
+    }]);
+}
+
+#[test]
 #[ignore = "needs --system"]
 fn crash_loop_shows_in_every_health_report_and_keeps_leaders_away() {
     Cluster::start(|_| String::new()).break_each(&[Failure {

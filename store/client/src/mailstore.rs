@@ -10,10 +10,10 @@ use mailrook_mailbox::{
     shard_command,
 };
 use mailrook_store_api::{
-    AccountWatch, AdoptionRequest, AppendRequest, BodyPrefetcher, BulkPool, DeliveryRequest,
-    MaildropLockOutcome, Mailstore, MessageLocation, OperationFingerprint, OperationTracker,
-    PreparedActions, Readback, RestoreRequest, SearchIndex, StoreError, StoreFuture,
-    budget::MemoryPool,
+    AccountWatch, AdoptionRequest, AppendRequest, AttachmentTexts, BodyPrefetcher, BulkPool,
+    DeliveryRequest, MaildropLockOutcome, Mailstore, MessageLocation, OperationFingerprint,
+    OperationTracker, PreparedActions, Readback, RestoreRequest, SearchIndex, StoreError,
+    StoreFuture, WordMatches, budget::MemoryPool,
 };
 use mailrook_types::{AccountId, BlobHash, Call, Feature, MessageId, OperationId, UidSet};
 

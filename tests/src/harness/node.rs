@@ -94,6 +94,8 @@ pub struct DevInfo {
 pub struct NodeOptions {
     /// Number of nodes, each a process.
     pub nodes: u16,
+    /// Number of further nodes without replicas.
+    pub fronts: u16,
     /// Number of accounts.
     pub accounts: u32,
     /// True if passwords are accepted without TLS.
@@ -121,6 +123,7 @@ impl Default for NodeOptions {
     fn default() -> Self {
         Self {
             nodes: 1,
+            fronts: 0,
             accounts: 100,
             plaintext: true,
             data: None,
@@ -216,7 +219,7 @@ impl Node {
         let (data, log) = (folder.join("data"), folder.join("mailrook.log"));
         let mut ports = None;
         if options.base_port.is_none() {
-            let held = HeldPorts::take(NODE_PORTS * options.nodes)?;
+            let held = HeldPorts::take(NODE_PORTS * (options.nodes + options.fronts))?;
             options.base_port = Some(held.base);
             ports = Some(held);
         }
@@ -364,7 +367,7 @@ impl Node {
             return Ok(());
         };
         // `mailrook dev` leaves the end of the range unused.
-        let end = held.base + NODE_PORTS * self.options.nodes;
+        let end = held.base + NODE_PORTS * (self.options.nodes + self.options.fronts);
         let managesieve = end - 2 * (index as u16 + 1);
         let console = managesieve + 1;
         let config = &self.info.config[index];
@@ -558,6 +561,9 @@ fn launch(
         .arg(data);
     if let Some(port) = options.base_port {
         command.arg("--base-port").arg(port.to_string());
+    }
+    if options.fronts > 0 {
+        command.arg("--fronts").arg(options.fronts.to_string());
     }
     if options.plaintext {
         command.arg("--plaintext");

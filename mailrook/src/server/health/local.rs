@@ -20,7 +20,7 @@ use mailrook_web::PROXY_WATCH;
 
 use crate::{
     logging, process,
-    server::{clock, rspamd_training, running_server::RunningServer},
+    server::{clock, rspamd_training, running_server::RunningServer, word_index},
 };
 
 /// Time for which the status reports a dropped log line.
@@ -145,6 +145,10 @@ impl RunningServer {
         problems.extend(self.health_metrics.history.problem(host));
         let (name, jobs) = (self.config.read().cluster.name.clone(), job_statuses());
         problems.extend(jobs.iter().filter_map(|job| job_problem(host, &name, job)));
+        // A full disk is reported by itself.
+        if node.as_ref().is_some_and(|node| !node.disk_full) {
+            problems.extend(word_index::problem(self, host, &name));
+        }
         problems.extend(self.crashes.problem(&name));
         problems.extend(self.local_node().iter().flat_map(foreign_cluster_problems));
         let secret =

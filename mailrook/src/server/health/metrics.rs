@@ -16,7 +16,7 @@ use tokio::{
 };
 
 use super::Freshness;
-use crate::server::running_server::RunningServer;
+use crate::server::{running_server::RunningServer, word_index};
 
 /// Lifetime of the cached status. A node queries the other nodes at most this often, regardless of
 /// the scrape interval.
@@ -66,6 +66,7 @@ impl HealthMetrics {
         let (_, status) = last.insert(entry);
         add_problems(page, &mailrook_doctor::problems(status));
         running.acceptors.backends.add_metrics(page);
+        word_index::add_metrics(page, running);
         page.one(
             MetricKind::Counter,
             "stderr_lines_dropped_total",

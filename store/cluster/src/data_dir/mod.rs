@@ -10,6 +10,7 @@
 //! unfreed-mail    disposable counts of expunged mail at the last clean stop; see `unfreed_ledger`
 //! log/            the log shared by all groups: raft-engine's files
 //! groups/SHARD/   one group's state: `current` names its RocksDB directory, `state-1/` is the first one
+//! words/          disposable word index, which `mailrook-search-index` manages
 //! quarantine/     data that was taken out of use, kept for an administrator; `removed-*` is being deleted
 //! ```
 //!

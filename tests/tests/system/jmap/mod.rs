@@ -11,6 +11,7 @@ mod principals;
 mod replayed_clients;
 mod sharing;
 mod sieve;
+mod word_index;
 
 use nodes::Nodes;
 

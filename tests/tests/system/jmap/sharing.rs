@@ -71,6 +71,16 @@ pub fn a_guest_sees_only_the_shared_mailbox_until_it_is_revoked(nodes: &Nodes) {
     let offer = import(&mut guest, "offers");
     let found = call(&mut guest, "Email/query", json!({}));
     assert_eq!(found["ids"], json!([offer]));
+    // Both messages have the word, and they share an index.
+    let filter = json!({"text": "towel"});
+    let found = call(&mut guest, "Email/query", json!({"filter": filter}));
+    assert_eq!(found["ids"], json!([offer]));
+    let snippets = call(
+        &mut guest,
+        "SearchSnippet/get",
+        json!({"filter": filter, "emailIds": [private]}),
+    );
+    assert_eq!(snippets["notFound"], json!([private]));
     assert_eq!(guest.download(&offer).unwrap(), MESSAGE.as_bytes());
     let refusal = guest.download(&private).unwrap_err().to_string();
     assert!(refusal.contains("404"), "{refusal}");

@@ -2,8 +2,8 @@
 //!
 //! A round erases everything that was deleted up to the log entry at which it started. It compacts
 //! the SST files, rotates the blob files up to the newest one with garbage, waits for obsolete
-//! files to disappear, and compacts the log. Finally, the collector rewrites the log files, which
-//! all groups share.
+//! files to disappear, purges the word index, and compacts the log. Finally, the collector rewrites
+//! the log files, which all groups share.
 
 use std::{fs, io, time::Duration};
 
@@ -114,6 +114,11 @@ impl Erasure<'_> {
             return Ok(ErasureStep::Waits(
                 "a snapshot transfer still uses the old files",
             ));
+        }
+        if let Some(erase) = self.inner.garbage.index_eraser.get()
+            && let Some(written) = erase(self.group.shard(), round.index)?
+        {
+            return Ok(ErasureStep::Wrote(written));
         }
         self.compact_log(&round)
     }

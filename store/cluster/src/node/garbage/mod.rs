@@ -8,7 +8,10 @@ mod replacement;
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::atomic::{AtomicU64, Ordering},
+    sync::{
+        OnceLock,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -27,6 +30,10 @@ const REQUESTS_MAX: usize = 16;
 
 /// Replicas that a forced erasure skipped, each with the reason.
 pub type ErasureFailures = BTreeMap<ShardId, String>;
+
+/// Step that erases, from an index outside the store, what a replica deleted up to a log index.
+/// Returns the number of bytes written, or `None` once nothing is left.
+type IndexEraser = Box<dyn Fn(ShardId, u64) -> std::io::Result<Option<u64>> + Send + Sync>;
 
 /// Progress of a node's garbage collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,6 +102,7 @@ pub(super) struct GarbageCollection {
     bytes_per_second: u64,
     erase_within: Duration,
     written_bytes: AtomicU64,
+    index_eraser: OnceLock<IndexEraser>,
     replicas: Mutex<BTreeMap<ShardId, ReplicaGarbage>>,
     requests: Mutex<VecDeque<ErasureRequest>>,
     /// Replicas whose space can be reclaimed only by replacing them, ordered by reclaimable space,
@@ -117,6 +125,7 @@ impl GarbageCollection {
             bytes_per_second: options.garbage_bytes_per_second.max(1),
             erase_within: options.erase_within,
             written_bytes: AtomicU64::new(0),
+            index_eraser: OnceLock::new(),
             replicas: Mutex::default(),
             requests: Mutex::default(),
             to_replace: Mutex::default(),
@@ -132,6 +141,26 @@ impl GarbageCollection {
 }
 
 impl Node {
+    /// Includes an index in every erasure. The collector's thread calls `eraser` with a shard and
+    /// a log index, until it returns `None` instead of a number of written bytes.
+    pub fn set_index_eraser(&self, eraser: IndexEraser) {
+        let _ = self.inner.garbage.index_eraser.set(eraser);
+    }
+
+    /// True if the data directory holds a replica of the shard, running or not. Blocks.
+    pub fn has_replica_files(&self, shard: ShardId) -> bool {
+        self.inner.dir.group_path(shard).exists()
+    }
+
+    /// Free disk space above the reserve.
+    pub fn spare_disk_bytes(&self) -> u64 {
+        let reserve = &self.inner.reserve;
+        match reserve.is_full() {
+            true => 0,
+            false => reserve.free_bytes().saturating_sub(reserve.reserve_bytes()),
+        }
+    }
+
     /// Erases all deleted data from this node's files, once each replica has applied its entry in `indexes`.
     ///
     /// The first call with a given `id` starts the erasure. Calls return `None` until it has

@@ -1,0 +1,223 @@
+//! Indexing of documents. No account is locked while the extractor runs.
+
+use std::{
+    io, iter,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use mailrook_cache::Cache;
+use mailrook_mime::decode_transfer;
+use mailrook_search_text::{SearchedText, binary_parts};
+use mailrook_store_api::AttachmentTexts;
+use mailrook_types::{BlobHash, BodyPart, ShardId};
+use tokio::{sync::Mutex, time::Instant};
+
+use crate::{
+    Content, WordIndex,
+    account_index::AccountIndex,
+    host::{REPLICA_ERROR, blocking, fingerprint},
+    segment::Entry,
+    word_index::AccountKey,
+};
+
+/// Limits at which a batch ends: messages, text and time.
+const BATCH_MESSAGES_MAX: usize = 256;
+const BATCH_BYTES: usize = 1 << 20;
+const BATCH_TIME: Duration = Duration::from_millis(500);
+
+/// Maximum text of all documents of one message, which fits a reply between nodes.
+const MESSAGE_TEXT_BYTES_MAX: usize = 4 << 20;
+
+/// Encoded bytes that are read to recognize a document.
+const SNIFFED_BYTES: u32 = 4 << 10;
+
+/// Encoded size above which a part is not read: 32 MiB in base64.
+const PART_BYTES_MAX: u32 = 44 << 20;
+
+pub(crate) struct ExtractionState {
+    /// Held while a document is in memory.
+    turn: Mutex<()>,
+    /// Text by the digest of its document, which often has many recipients.
+    recent: Cache<[u8; 32], Arc<str>>,
+    failures: AtomicUsize,
+}
+
+impl ExtractionState {
+    pub(crate) fn new(cache_bytes: u64) -> ExtractionState {
+        let recent = Cache::<[u8; 32], Arc<str>>::builder()
+            .max_capacity(cache_bytes)
+            .weigher(|_, text| 256 + text.len() as u32)
+            .time_to_live(Duration::from_secs(600))
+            .build();
+        ExtractionState {
+            turn: Mutex::new(()),
+            recent,
+            failures: AtomicUsize::new(0),
+        }
+    }
+}
+
+/// Text of a message's documents with its body hash; `None` if it is purged.
+type Extracted = Option<(BlobHash, AttachmentTexts)>;
+
+impl WordIndex {
+    /// Extracts and indexes the documents of some messages. Returns false if there were none.
+    pub(crate) async fn extract_batch(&self, key: AccountKey) -> io::Result<bool> {
+        let pending = self.with_account(key, |account| {
+            let pending = account.pending(Content::Attachments);
+            if !pending.is_empty() {
+                account.check_space()?;
+            }
+            Ok(pending
+                .iter()
+                .rev()
+                .take(BATCH_MESSAGES_MAX)
+                .collect::<Vec<u64>>())
+        });
+        let mut ids = pending.await?;
+        if ids.is_empty() {
+            return Ok(false);
+        }
+        // A document that always makes the extractor fail must not hold up the others.
+        let failures = &self.0.extraction.failures;
+        let first = failures.load(Ordering::Relaxed) % ids.len();
+        ids.rotate_left(first);
+        let (started, mut bytes, mut results) = (Instant::now(), 0, Vec::new());
+        for id in ids {
+            let result = self.extract_message(key, id).await;
+            match &result {
+                Ok(Some((_, texts))) => bytes += text_bytes(texts),
+                Err(error) if error.kind() != REPLICA_ERROR => {
+                    failures.fetch_add(1, Ordering::Relaxed);
+                    if results.is_empty() {
+                        return result.map(|_| true);
+                    }
+                    break;
+                }
+                _ => {}
+            }
+            results.push((id, result));
+            if bytes >= BATCH_BYTES || started.elapsed() >= BATCH_TIME {
+                break;
+            }
+        }
+        self.write(key, move |account| store(account, &results))
+            .await?;
+        Ok(true)
+    }
+
+    async fn extract_message(
+        &self,
+        (shard, account): AccountKey,
+        id: u64,
+    ) -> io::Result<Extracted> {
+        let replica = self.replica(shard);
+        let Some((hash, structure)) = blocking(move || replica.message(account, id)).await? else {
+            return Ok(None);
+        };
+        let mut texts = AttachmentTexts::new();
+        for (section, part) in binary_parts(&structure) {
+            let text = self.extract_part(shard, hash, part).await?;
+            if !text.is_empty() {
+                texts.push((section, text));
+                truncate_longest(&mut texts);
+            }
+        }
+        Ok(Some((hash, texts)))
+    }
+
+    async fn extract_part(
+        &self,
+        shard: ShardId,
+        hash: BlobHash,
+        part: &BodyPart,
+    ) -> io::Result<String> {
+        let size = part.body_end.saturating_sub(part.body_start);
+        let start = self
+            .read_part(shard, hash, part, size.min(SNIFFED_BYTES))
+            .await?;
+        if size > PART_BYTES_MAX || !self.0.host.may_be_document(&start.0) {
+            return Ok(String::new());
+        }
+        let state = &self.0.extraction;
+        let _turn = state.turn.lock().await;
+        let mut memory = self.reserve(2 * u64::from(size)).await?;
+        let (document, digest) = self.read_part(shard, hash, part, size).await?;
+        memory.shrink_to(document.len() as u64);
+        if let Some(text) = state.recent.get(&digest) {
+            return Ok(text.to_string());
+        }
+        let text = self.0.host.extract(&document).await?;
+        state.recent.insert(digest, text.as_str().into());
+        Ok(text)
+    }
+
+    /// Decodes the first `size` bytes of a part. Returns the result and its digest.
+    async fn read_part(
+        &self,
+        shard: ShardId,
+        hash: BlobHash,
+        part: &BodyPart,
+        size: u32,
+    ) -> io::Result<(Vec<u8>, [u8; 32])> {
+        let (replica, encoding) = (self.replica(shard), part.fields.encoding.clone());
+        let range = part.body_start..part.body_start + size;
+        blocking(move || {
+            let encoded = replica
+                .body_ranges(hash, iter::once(range))?
+                .pop()
+                .unwrap_or_default();
+            let decoded = decode_transfer(&encoding, &encoded).unwrap_or(encoded);
+            let digest = *blake3::hash(&decoded).as_bytes();
+            Ok((decoded, digest))
+        })
+        .await
+    }
+}
+
+/// Writes a segment, without the messages that were erased or indexed in the meantime.
+fn store(account: &mut AccountIndex, results: &[(u64, io::Result<Extracted>)]) -> io::Result<()> {
+    let pending = account.pending(Content::Attachments);
+    if pending.is_empty() {
+        return Ok(());
+    }
+    let mut batch = account.new_batch(Content::Attachments)?;
+    for (id, result) in results.iter().filter(|(id, _)| pending.contains(*id)) {
+        let result = result.as_ref().map(Option::as_ref);
+        let result = result.map_err(|error| io::Error::other(error.to_string()));
+        let Some((hash, texts)) = account.accept(*id, result)? else {
+            continue;
+        };
+        let mut searched = SearchedText::default();
+        for (section, text) in texts {
+            searched.add_attachment(section.clone(), text.clone());
+        }
+        let entry = Entry {
+            id: *id,
+            fingerprint: fingerprint(hash),
+            has_binary_parts: false,
+            text_offset: None,
+        };
+        batch.add(entry, &searched, texts)?;
+    }
+    account.add_segment(Content::Attachments, batch.finish()?)
+}
+
+fn text_bytes(texts: &[(Vec<u32>, String)]) -> usize {
+    texts.iter().map(|(_, text)| text.len()).sum()
+}
+
+/// Enforces the limit of a message, so that a huge document costs only its own text.
+fn truncate_longest(texts: &mut [(Vec<u32>, String)]) {
+    while text_bytes(texts) > MESSAGE_TEXT_BYTES_MAX
+        && let Some((_, text)) = texts.iter_mut().max_by_key(|(_, text)| text.len())
+    {
+        let end = text.floor_char_boundary(text.len() / 8 * 7);
+        text.truncate(end);
+        text.shrink_to_fit();
+    }
+}

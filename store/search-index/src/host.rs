@@ -1,0 +1,130 @@
+//! Access to the node whose mail is indexed.
+
+use std::{io, ops::Range, sync::Arc};
+
+use futures::future::BoxFuture;
+use mailrook_kv::{KvError, ReadView};
+use mailrook_mailbox::{BodyChunk, ShardAnswer, ShardQuery, execute_query, stored_messages};
+use mailrook_store_api::{ParsedMessageDetail, budget::MemoryPool, decompress_chunk};
+use mailrook_types::{AccountId, BlobHash, BodyPart, ShardId};
+
+/// Kind of the errors of a replica, as opposed to those of the index.
+pub(crate) const REPLICA_ERROR: io::ErrorKind = io::ErrorKind::NotConnected;
+
+/// Services that the index needs from its node.
+pub trait IndexHost: Send + Sync + 'static {
+    /// Calls `visit` once with a snapshot of the local replica. May block.
+    fn visit(&self, shard: ShardId, visit: &mut dyn FnMut(&dyn ReadView)) -> Result<(), String>;
+
+    /// Free disk space above the reserve.
+    fn spare_bytes(&self) -> u64;
+
+    /// Counter that advances with the work that indexing yields to.
+    fn activity(&self) -> u64;
+
+    /// Pool that indexing takes its buffers from.
+    fn memory_pool(&self) -> &MemoryPool;
+
+    /// True if the text of documents is searched.
+    fn extracts(&self) -> bool;
+
+    /// True if a file that starts with these bytes is worth extracting.
+    fn may_be_document(&self, start: &[u8]) -> bool;
+
+    /// Returns the text of a document, which is empty for a bad one. Errors are temporary.
+    fn extract<'a>(&'a self, document: &'a [u8]) -> BoxFuture<'a, io::Result<String>>;
+}
+
+/// Local replica of a shard. Its methods block.
+#[derive(Clone)]
+pub(crate) struct Replica {
+    pub(crate) host: Arc<dyn IndexHost>,
+    pub(crate) shard: ShardId,
+}
+
+impl Replica {
+    pub(crate) fn read<T>(
+        &self,
+        mut read: impl FnMut(&dyn ReadView) -> Result<T, KvError>,
+    ) -> io::Result<T> {
+        let mut result = None;
+        let visited = self
+            .host
+            .visit(self.shard, &mut |view| result = Some(read(view)));
+        visited.map_err(replica_error)?;
+        result.ok_or(REPLICA_ERROR)?.map_err(replica_error)
+    }
+
+    /// Returns the body hash and the structure of a message, unless it has been purged.
+    pub(crate) fn message(
+        &self,
+        account: AccountId,
+        id: u64,
+    ) -> io::Result<Option<(BlobHash, BodyPart)>> {
+        let Some(stored) = self.read(|view| stored_messages::detail(view, account, id))? else {
+            return Ok(None);
+        };
+        let detail = ParsedMessageDetail::decode(&stored.detail).map_err(replica_error)?;
+        Ok(Some((stored.hash, detail.structure)))
+    }
+
+    /// Reads ranges of a body. Consecutive ranges in one chunk share its read.
+    pub(crate) fn body_ranges(
+        &self,
+        hash: BlobHash,
+        ranges: impl IntoIterator<Item = Range<u32>>,
+    ) -> io::Result<Vec<Vec<u8>>> {
+        let (mut loaded, mut chunk) = (None, Vec::new());
+        let mut all = Vec::new();
+        for range in ranges {
+            let mut bytes: Vec<u8> = Vec::with_capacity(range.len());
+            while bytes.len() < range.len() {
+                let at = range.start as usize + bytes.len();
+                let number = (at / BodyChunk::RAW_LEN) as u32;
+                if loaded.replace(number) != Some(number) {
+                    chunk = self.chunk(hash, number)?;
+                }
+                let rest = chunk.get(at % BodyChunk::RAW_LEN..).unwrap_or_default();
+                if rest.is_empty() {
+                    break;
+                }
+                let wanted = rest.len().min(range.len() - bytes.len());
+                bytes.extend_from_slice(&rest[..wanted]);
+            }
+            all.push(bytes);
+        }
+        Ok(all)
+    }
+
+    fn chunk(&self, hash: BlobHash, first: u32) -> io::Result<Vec<u8>> {
+        let query = ShardQuery::Chunks {
+            hash,
+            first,
+            count: 1,
+        };
+        let ShardAnswer::Chunks(mut chunks) = self.read(|view| execute_query(view, 0, &query))?
+        else {
+            return Err(replica_error("the body does not exist"));
+        };
+        chunks
+            .pop()
+            .map_or(Ok(Vec::new()), decompress_chunk)
+            .map_err(replica_error)
+    }
+}
+
+/// Shortens a body hash. It tells apart the messages that had one ID before and after a restore.
+pub(crate) fn fingerprint(hash: &BlobHash) -> [u8; 8] {
+    std::array::from_fn(|at| hash.0[at])
+}
+
+/// Runs disk I/O or a long computation off the runtime's workers.
+pub(crate) async fn blocking<T: Send + 'static>(
+    run: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    tokio::task::spawn_blocking(run).await?
+}
+
+fn replica_error(cause: impl ToString) -> io::Error {
+    io::Error::new(REPLICA_ERROR, cause.to_string())
+}

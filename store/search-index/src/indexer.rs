@@ -1,0 +1,146 @@
+//! Background jobs, and the steps that they share with searches.
+
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use mailrook_store_api::budget::{MemoryUse, Reservation, ResourceOwner};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    Content, WordIndex, account_index::AccountIndex, host::REPLICA_ERROR, word_index::AccountKey,
+};
+
+/// Memory for a batch or a merge.
+const WRITER_BYTES: u64 = 12 << 20;
+
+/// Ratio of pause to work on a busy node, and the ratio for an account that was searched.
+const PAUSE_PER_WORK: u32 = 50;
+const SEARCHED_PAUSE_PER_WORK: u32 = 4;
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// Time without activity that ends a pause.
+const QUIET_TIME: Duration = Duration::from_millis(100);
+
+/// Delays before an account is retried, after an error of the index and of its replica.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+const REPLICA_RETRY_DELAY: Duration = Duration::from_secs(60);
+
+impl WordIndex {
+    /// Indexes one kind of content, one step for each account in turn. Never returns.
+    pub async fn run(&self, content: Content) {
+        let queue = &self.0.queues[content as usize];
+        // Searched accounts get every other turn.
+        for prefers_searched in [true, false].into_iter().cycle() {
+            let searched: Vec<AccountKey> = self.0.searched.lock().keys().copied().collect();
+            let preferred: &[AccountKey] = if prefers_searched { &searched } else { &[] };
+            let key = queue.next(preferred).await;
+            let (started, activity) = (Instant::now(), self.0.host.activity());
+            let result = self.background_step(key, content).await;
+            self.record_outcome(key, content, &result);
+            let ratio = match searched.contains(&key) {
+                true => SEARCHED_PAUSE_PER_WORK,
+                false => PAUSE_PER_WORK,
+            };
+            self.pause(activity, (started.elapsed() * ratio).min(PAUSE_MAX))
+                .await;
+            if result.is_err() {
+                sleep(QUIET_TIME).await;
+            }
+        }
+    }
+
+    /// Returns true if there may be more to do.
+    pub(crate) async fn background_step(
+        &self,
+        key: AccountKey,
+        content: Content,
+    ) -> io::Result<bool> {
+        if !self.0.epochs.lock().contains_key(&key.0) {
+            return Ok(false);
+        }
+        let has_merged = self
+            .write(key, move |account| account.compact(content))
+            .await?;
+        Ok(has_merged || self.index_step(key, content).await?)
+    }
+
+    /// Indexes one batch. Returns false if there was nothing to do.
+    pub(crate) async fn index_step(&self, key: AccountKey, content: Content) -> io::Result<bool> {
+        if content == Content::Attachments {
+            return self.extract_batch(key).await;
+        }
+        let step = self.write(key, |account| {
+            let has_work = !account.pending(Content::Words).is_empty();
+            Ok((has_work, account.index_words()?))
+        });
+        let (has_work, count) = step.await?;
+        self.0.indexed_messages.fetch_add(count, Ordering::Relaxed);
+        Ok(has_work)
+    }
+
+    /// Like [`WordIndex::with_account`], with the memory to write a segment.
+    pub(crate) async fn write<T: Send + 'static>(
+        &self,
+        key: AccountKey,
+        run: impl Fn(&mut AccountIndex) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let permit = Arc::clone(&self.0.writers).acquire_owned().await;
+        let held = (
+            permit.map_err(io::Error::other)?,
+            self.reserve(WRITER_BYTES).await?,
+        );
+        self.with_account(key, move |account| {
+            let _held = &held;
+            run(account)
+        })
+        .await
+    }
+
+    /// Polls for memory. A waiting request would delay deliveries, and could evict an upload.
+    pub(crate) async fn reserve(&self, bytes: u64) -> io::Result<Reservation> {
+        let pool = self.0.host.memory_pool();
+        let started = Instant::now();
+        while started.elapsed() < PAUSE_MAX {
+            if let Some(memory) = pool.try_reserve(MemoryUse::Search, ResourceOwner::Server, bytes)
+            {
+                return Ok(memory);
+            }
+            sleep(QUIET_TIME).await;
+        }
+        Err(io::ErrorKind::OutOfMemory.into())
+    }
+
+    fn record_outcome(&self, key: AccountKey, content: Content, result: &io::Result<bool>) {
+        let queue = &self.0.queues[content as usize];
+        let mut failures = self.0.failures[content as usize].lock();
+        let is_first = failures.is_empty();
+        let since = failures
+            .remove(&key)
+            .map_or_else(Instant::now, |(since, _)| since);
+        match result {
+            Ok(false) => {}
+            Ok(true) => queue.schedule(key, Duration::ZERO),
+            // A replica reports its own problems.
+            Err(error) if error.kind() == REPLICA_ERROR => queue.schedule(key, REPLICA_RETRY_DELAY),
+            Err(error) => {
+                if is_first {
+                    tracing::warn!(%error, "cannot update the word index; will retry");
+                }
+                failures.insert(key, (since, error.to_string()));
+                queue.schedule(key, RETRY_DELAY);
+            }
+        }
+    }
+
+    /// Waits while the host's activity counter advances from `seen`, for at most `limit`.
+    pub(crate) async fn pause(&self, mut seen: u64, limit: Duration) {
+        let started = Instant::now();
+        while self.0.host.activity() != seen && started.elapsed() < limit {
+            seen = self.0.host.activity();
+            sleep(QUIET_TIME.min(limit)).await;
+        }
+    }
+}

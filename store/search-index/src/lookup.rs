@@ -1,0 +1,172 @@
+//! Answers to searches.
+
+use std::{cell::Cell, io, time::Duration};
+
+use futures::future::BoxFuture;
+use mailrook_mailbox::stored_messages;
+use mailrook_search_text::{Keyword, KeywordMatcher, TermPattern};
+use mailrook_store_api::{
+    AttachmentTexts, KeywordMatches, LocalWordIndex, MessageSet, WordMatches, WordReply,
+    WordRequest,
+};
+use mailrook_types::{AccountId, MessageId, ShardId};
+use roaring::RoaringTreemap;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::{
+    Content, WordIndex, account_index::AccountIndex, host::blocking, word_index::AccountKey,
+};
+
+/// Time for which searches index one backlog of an account, before they leave it to the background.
+const CATCH_UP_TIME: Duration = Duration::from_secs(15);
+
+/// Backlog in messages up to which a request for extracted text indexes it first.
+const SHORT_BACKLOG: u64 = 32;
+
+/// Maximum wait for a follower to apply the newest message, and the polling interval.
+const LAG_WAIT_MAX: Duration = Duration::from_secs(1);
+const LAG_POLL: Duration = Duration::from_millis(10);
+
+impl LocalWordIndex for WordIndex {
+    fn answer(
+        &self,
+        shard: ShardId,
+        account: AccountId,
+        request: WordRequest,
+    ) -> BoxFuture<'_, Option<WordReply>> {
+        let key = (shard, account);
+        Box::pin(async move {
+            match request {
+                WordRequest::Find {
+                    keywords,
+                    newest,
+                    catches_up,
+                } => {
+                    if catches_up {
+                        let _ = timeout(LAG_WAIT_MAX, self.wait_for_message(key, newest)).await;
+                        self.catch_up(key).await;
+                    }
+                    let found = self.with_account(key, move |index| find(index, &keywords, newest));
+                    found.await.ok().map(WordReply::Matches)
+                }
+                WordRequest::Texts(message) => {
+                    self.read_texts(key, message).await.map(WordReply::Texts)
+                }
+            }
+        })
+    }
+}
+
+impl WordIndex {
+    async fn read_texts(&self, key: AccountKey, message: MessageId) -> Option<AttachmentTexts> {
+        let was_indexed = Cell::new(false);
+        let first = self.with_account(key, move |index| {
+            // After damage, this runs again.
+            let found = texts(index, message.0).inspect_err(|_| was_indexed.set(true))?;
+            Ok((found, was_indexed.get() || index.backlog() <= SHORT_BACKLOG))
+        });
+        let (found, is_worth_waiting) = first.await.ok()?;
+        if found.is_some() || !is_worth_waiting {
+            return found;
+        }
+        self.catch_up(key).await;
+        self.with_account(key, move |index| texts(index, message.0))
+            .await
+            .ok()
+            .flatten()
+    }
+
+    async fn wait_for_message(
+        &self,
+        (shard, account): AccountKey,
+        message: MessageId,
+    ) -> io::Result<()> {
+        loop {
+            let replica = self.replica(shard);
+            let read =
+                blocking(move || replica.read(|view| stored_messages::counters(view, account)));
+            if read
+                .await?
+                .is_some_and(|counters| counters.next_id > message.0)
+            {
+                return Ok(());
+            }
+            sleep(LAG_POLL).await;
+        }
+    }
+
+    /// Indexes the account's backlog without pauses. The background jobs report any failure.
+    async fn catch_up(&self, key: AccountKey) {
+        let now = Instant::now();
+        let deadline = *self
+            .0
+            .searched
+            .lock()
+            .entry(key)
+            .or_insert(now + CATCH_UP_TIME);
+        for content in Content::ALL {
+            while Instant::now() < deadline {
+                let step = timeout_at(deadline, self.index_step(key, content)).await;
+                if !matches!(step, Ok(Ok(true))) {
+                    break;
+                }
+                // Merging is left to the background.
+                self.0.queues[content as usize].add(key);
+            }
+        }
+    }
+}
+
+fn find(index: &AccountIndex, keywords: &[Keyword], newest: MessageId) -> io::Result<WordMatches> {
+    // A follower may not have the account yet.
+    let next_id = index.counters.map_or(1, |counters| counters.next_id);
+    let lag = newest.0.saturating_add(1).saturating_sub(next_id);
+    let mut matches = Vec::new();
+    for keyword in keywords {
+        let matcher = KeywordMatcher::new(keyword);
+        matches.push(KeywordMatches {
+            certain: find_all(index, matcher.sufficient())?,
+            possible: find_all(index, matcher.necessary())?,
+        });
+    }
+    Ok(WordMatches {
+        indexed: MessageSet::from_ascending(index.covered(Content::Words)),
+        unextracted: MessageSet::from_ascending(index.missing(Content::Attachments)),
+        extracts: index.is_wanted(Content::Attachments),
+        backlog: index.backlog().saturating_add(lag),
+        keywords: matches,
+    })
+}
+
+/// Returns the messages that have a term for each pattern; none if there are no patterns.
+fn find_all(index: &AccountIndex, patterns: &[TermPattern]) -> io::Result<MessageSet> {
+    let mut common: Option<RoaringTreemap> = None;
+    for pattern in patterns {
+        let mut found = RoaringTreemap::new();
+        for segment in index.segments.iter().flatten() {
+            if common
+                .as_ref()
+                .is_none_or(|common| !common.is_disjoint(&segment.live))
+            {
+                found |= segment.find(pattern)?;
+            }
+        }
+        if let Some(common) = &common {
+            found &= common;
+        }
+        common = Some(found);
+    }
+    Ok(MessageSet::from_ascending(common.unwrap_or_default()))
+}
+
+/// Returns `None` if the message may have documents that are not extracted.
+fn texts(index: &AccountIndex, id: u64) -> io::Result<Option<AttachmentTexts>> {
+    let [words, attachments] = &index.segments;
+    if let Some(segment) = attachments.iter().find(|one| one.live.contains(id)) {
+        return segment.texts(id).map(Some);
+    }
+    let has_none = words
+        .iter()
+        .any(|one| one.live.contains(id) && !one.with_binary_parts.contains(id));
+    Ok((has_none || !index.is_wanted(Content::Attachments)).then(Vec::new))
+}

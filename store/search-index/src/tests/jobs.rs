@@ -1,0 +1,175 @@
+//! Background work, failures and erasure.
+
+use std::{fs, sync::atomic::Ordering::Relaxed, time::Duration};
+
+use mailrook_mailbox::{AccountAdminOperation, AccountOperation};
+use mailrook_types::{AccountId, ShardId, Uid, UidSet};
+use tokio::time::{Instant, sleep};
+
+use super::rig::{INBOX, Rig, message};
+use crate::{Content, segment::Segment, work_queue::WorkQueue};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+fn start_jobs(rig: &Rig) {
+    for content in Content::ALL {
+        let index = rig.index.clone();
+        tokio::spawn(async move { index.run(content).await });
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn jobs_index_new_mail_in_batches_and_then_rest() {
+    let mut rig = Rig::new().await;
+    start_jobs(&rig);
+    for _ in 0..6 {
+        for _ in 0..5 {
+            rig.append(&message("hay", Some("needle")));
+        }
+        sleep(MINUTE).await;
+    }
+    let status = rig.index.status();
+    assert_eq!((status.backlog, status.indexed_messages), (0, 30));
+    assert!(rig.files().len() <= 6, "{:?}", rig.files());
+    let sizes = rig
+        .files()
+        .into_iter()
+        .map(|file| fs::metadata(file).unwrap().len());
+    assert_eq!(status.bytes[0] + status.bytes[1], sizes.sum::<u64>());
+    let visits = rig.host.visits.load(Relaxed);
+    sleep(MINUTE * 60).await;
+    assert_eq!(rig.host.visits.load(Relaxed), visits);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lookup_after_a_crash_needs_no_body() {
+    let mut rig = Rig::new().await;
+    let first = rig.append(&message("needle", None));
+    // Gaps above 127 take two bytes.
+    let hay: Vec<_> = (0..130)
+        .map(|_| rig.append(&message("hay", None)))
+        .collect();
+    let last = rig.append(&message("needle", Some("thread")));
+    rig.settle().await;
+    rig.restore(&rig.snapshot(), false);
+    rig.crash().await;
+    let found = rig.find("needle thread", true).await;
+    assert_eq!([first, last].map(|id| found.decide(0, id)), [Some(true); 2]);
+    assert_eq!(found.decide(1, last), Some(true));
+    assert!(hay.iter().all(|id| found.decide(0, *id) == Some(false)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn unreadable_message_is_left_to_the_scan() {
+    let mut rig = Rig::new().await;
+    let lost = rig.append(&message("lost needle", None));
+    rig.restore(&rig.snapshot(), false);
+    let intact = rig.append(&message("needle", None));
+    rig.settle().await;
+    let found = rig.find("needle", false).await;
+    assert_eq!(
+        [lost, intact].map(|id| found.decide(0, id)),
+        [None, Some(true)]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_disk_and_broken_extractor_are_reported_until_they_end() {
+    let mut rig = Rig::new().await;
+    start_jobs(&rig);
+    let host = rig.host.clone();
+    for (fault, cause) in [
+        (&host.is_full, "the disk is nearly full"),
+        (&host.is_extractor_broken, "no child"),
+    ] {
+        fault.store(true, Relaxed);
+        let id = rig.append(&message("hay", Some(&format!("needle {cause}"))));
+        assert!(rig.find("needle", true).await.awaits_extraction(id));
+        sleep(MINUTE).await;
+        assert_eq!(rig.index.status().failure.as_deref(), Some(cause));
+        fault.store(false, Relaxed);
+        sleep(MINUTE).await;
+        assert_eq!(rig.index.status().failure, None);
+        assert_eq!(rig.find("needle", false).await.decide(0, id), Some(true));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn attachments_follow_their_setting() {
+    let mut rig = Rig::new().await;
+    let id = rig.append(&message("hay", Some("needle")));
+    for is_on in [false, true, false] {
+        rig.host.skips_documents.store(!is_on, Relaxed);
+        rig.crash().await;
+        let found = rig.find("needle", true).await;
+        assert_eq!(found.decide(0, id), Some(is_on));
+        assert!(!found.awaits_extraction(id));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn erasure_removes_the_words_of_expunged_mail_and_removed_accounts() {
+    for is_full in [false, true] {
+        let mut rig = Rig::new().await;
+        rig.append(&message("secret", Some("secret")));
+        rig.append(&message("hay", Some("hay")));
+        rig.settle().await;
+        assert!(all_terms(&rig).contains("secret"));
+        let uids = UidSet::from_range(Uid::MIN..=Uid::MIN);
+        rig.change(AccountOperation::Remove {
+            mailbox: INBOX,
+            uids,
+        });
+        // Each command purges some expunged mail.
+        rig.append(&message("later", None));
+        rig.host.is_full.store(is_full, Relaxed);
+        rig.erase().await;
+        assert!(!all_terms(&rig).contains("secret"));
+        assert!(is_full || all_terms(&rig).contains("hay"));
+        rig.change(AccountOperation::Account(AccountAdminOperation::Delete));
+        rig.erase().await;
+        assert!(rig.files().is_empty());
+    }
+}
+
+fn all_terms(rig: &Rig) -> String {
+    let mut terms: Vec<u8> = Vec::new();
+    for path in rig.files() {
+        let segment = Segment::open(path, &|_| true).unwrap();
+        for offset in segment.block_offsets() {
+            terms.extend(
+                segment
+                    .block(offset)
+                    .unwrap()
+                    .into_iter()
+                    .flat_map(|(term, _)| term),
+            );
+        }
+    }
+    String::from_utf8_lossy(&terms).into_owned()
+}
+
+#[tokio::test(start_paused = true)]
+async fn indexing_pauses_only_on_a_busy_node() {
+    let rig = Rig::new().await;
+    for is_busy in [false, true] {
+        rig.host.is_busy.store(is_busy, Relaxed);
+        let started = Instant::now();
+        rig.index.pause(u64::MAX, MINUTE).await;
+        assert_eq!(started.elapsed() >= MINUTE, is_busy);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn accounts_take_turns_after_the_searched_ones() {
+    let queue = WorkQueue::default();
+    let [first, second, searched] = [1, 2, 3].map(|id| (ShardId(1), AccountId(id)));
+    for key in [first, second, searched, first] {
+        queue.add(key);
+    }
+    sleep(MINUTE).await;
+    assert_eq!(queue.next(&[searched]).await, searched);
+    assert_eq!(queue.next(&[]).await, first);
+    queue.schedule(first, Duration::ZERO);
+    assert_eq!(queue.next(&[]).await, second);
+}

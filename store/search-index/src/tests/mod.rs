@@ -1,0 +1,5 @@
+//! Tests over the shard's real state machine, in memory.
+
+mod jobs;
+mod model;
+mod rig;

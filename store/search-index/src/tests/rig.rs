@@ -1,0 +1,252 @@
+//! Node with one account, whose documents are the text after `DOC `.
+
+use std::{
+    io,
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use futures::future::BoxFuture;
+use mailrook_kv::{
+    KeySpace, KvStore, KvWriteBatch, MemorySnapshot, MemoryStore, ReadView, StateMachine,
+    WriteOverlay,
+};
+use mailrook_mailbox::{
+    AccountAdminOperation, AccountCommand, AccountOperation, AppendBatch, BodySource, MailboxRef,
+    NewMessage, QuotaLimit, ShardCommand, ShardReply, ShardStateMachine, stored_messages,
+};
+use mailrook_search_text::{Fields, Keyword};
+use mailrook_store_api::{
+    LocalWordIndex, PreparedMessage, WordMatches, WordReply, WordRequest, budget::MemoryPool,
+};
+use mailrook_types::{
+    AccountId, Flags, MailboxId, MessageId, OperationId, ShardId, StoreClientId, Timestamp,
+};
+use parking_lot::Mutex;
+use tempfile::TempDir;
+
+use crate::{
+    Content, IndexHost, WordIndex, account_index::numbered_entries, word_index::AccountKey,
+};
+
+pub(super) const ACCOUNT: AccountId = AccountId(1);
+pub(super) const INBOX: MailboxId = MailboxId(1);
+
+#[derive(Default)]
+pub(super) struct TestHost {
+    store: Mutex<MemoryStore>,
+    pool: MemoryPool,
+    /// Shard that has the account. All others are empty.
+    pub(super) shard: AtomicU32,
+    pub(super) is_full: AtomicBool,
+    pub(super) is_busy: AtomicBool,
+    pub(super) is_extractor_broken: AtomicBool,
+    pub(super) skips_documents: AtomicBool,
+    pub(super) visits: AtomicU64,
+    activity: AtomicU64,
+}
+
+impl IndexHost for TestHost {
+    fn visit(&self, shard: ShardId, visit: &mut dyn FnMut(&dyn ReadView)) -> Result<(), String> {
+        self.visits.fetch_add(1, Relaxed);
+        let snapshot: MemorySnapshot = match shard.0 == self.shard.load(Relaxed) {
+            true => self.store.lock().snapshot(),
+            false => MemorySnapshot::default(),
+        };
+        visit(&snapshot);
+        Ok(())
+    }
+
+    fn spare_bytes(&self) -> u64 {
+        if self.is_full.load(Relaxed) {
+            0
+        } else {
+            u64::MAX
+        }
+    }
+
+    fn activity(&self) -> u64 {
+        self.activity
+            .fetch_add(u64::from(self.is_busy.load(Relaxed)), Relaxed)
+    }
+
+    fn memory_pool(&self) -> &MemoryPool {
+        &self.pool
+    }
+
+    fn extracts(&self) -> bool {
+        !self.skips_documents.load(Relaxed)
+    }
+
+    fn may_be_document(&self, start: &[u8]) -> bool {
+        start.starts_with(b"DOC ")
+    }
+
+    fn extract<'a>(&'a self, document: &'a [u8]) -> BoxFuture<'a, io::Result<String>> {
+        Box::pin(async move {
+            match self.is_extractor_broken.load(Relaxed) {
+                true => Err(io::Error::other("no child")),
+                false => Ok(String::from_utf8_lossy(&document[4..]).into_owned()),
+            }
+        })
+    }
+}
+
+pub(super) struct Rig {
+    pub(super) host: Arc<TestHost>,
+    pub(super) index: WordIndex,
+    dir: TempDir,
+    operations: u64,
+}
+
+impl Rig {
+    pub(super) async fn new() -> Rig {
+        let (host, dir) = (Arc::new(TestHost::default()), tempfile::tempdir().unwrap());
+        host.shard.store(1, Relaxed);
+        let index = WordIndex::new(dir.path().to_owned(), Arc::<TestHost>::clone(&host));
+        let mut rig = Rig {
+            host,
+            index,
+            dir,
+            operations: 0,
+        };
+        rig.change(AccountOperation::Account(AccountAdminOperation::Create {
+            mailboxes: Vec::new(),
+            quota: QuotaLimit::default(),
+        }));
+        rig.rescan().await;
+        rig
+    }
+
+    pub(super) fn key(&self) -> AccountKey {
+        (ShardId(self.host.shard.load(Relaxed)), ACCOUNT)
+    }
+
+    pub(super) async fn rescan(&self) {
+        for shard in [1, 2] {
+            self.index.rescan(ShardId(shard)).await.unwrap();
+        }
+    }
+
+    /// Loses everything but the files.
+    pub(super) async fn crash(&mut self) {
+        self.index = WordIndex::new(
+            self.dir.path().to_owned(),
+            Arc::<TestHost>::clone(&self.host),
+        );
+        self.rescan().await;
+    }
+
+    pub(super) fn snapshot(&self) -> MemorySnapshot {
+        self.host.store.lock().snapshot()
+    }
+
+    /// Replaces the replica's state, after which message IDs are used again.
+    pub(super) fn restore(&self, snapshot: &MemorySnapshot, with_bodies: bool) {
+        let (store, mut batch) = (MemoryStore::new(), KvWriteBatch::default());
+        for (space, key, value) in snapshot.pairs() {
+            if with_bodies || space != KeySpace::Body {
+                batch.put(space, key.to_vec(), value.to_vec());
+            }
+        }
+        store.write(batch).unwrap();
+        *self.host.store.lock() = store;
+    }
+
+    pub(super) fn change(&mut self, operation: AccountOperation) {
+        self.operations += 1;
+        let op = OperationId {
+            client: StoreClientId(1),
+            sequence: 1,
+            number: self.operations,
+            lowest_unanswered: self.operations,
+        };
+        let command = ShardCommand::Account(AccountCommand {
+            account: ACCOUNT,
+            op,
+            operation,
+        });
+        let snapshot = self.snapshot();
+        let mut view = WriteOverlay::new(&snapshot as &dyn ReadView);
+        let applied = ShardStateMachine.apply(&mut view, 1_700_000_000_000, &command.encode());
+        let reply = ShardReply::decode(&applied.unwrap().reply).unwrap();
+        assert!(matches!(reply, ShardReply::Account(Ok(_))), "{reply:?}");
+        self.host.store.lock().write(view.into_batch()).unwrap();
+        self.index.note_change(self.key().0, ACCOUNT);
+    }
+
+    pub(super) fn append(&mut self, raw: &str) -> MessageId {
+        let prepared = PreparedMessage::new(raw.as_bytes()).unwrap();
+        self.change(AccountOperation::Append(AppendBatch {
+            mailbox: MailboxRef::Id(INBOX),
+            messages: vec![NewMessage {
+                body: prepared.to_new_body(BodySource::Inline(prepared.chunks().to_vec())),
+                prefix: Vec::new(),
+                internal_date: Timestamp(5),
+                flags: Flags::default(),
+            }],
+        }));
+        MessageId(self.stored().pop().unwrap())
+    }
+
+    pub(super) fn stored(&self) -> Vec<u64> {
+        let mut ids = Vec::new();
+        stored_messages::visit(&self.snapshot(), ACCOUNT, 0, &mut |id, _| ids.push(id)).unwrap();
+        ids
+    }
+
+    pub(super) async fn find(&self, query: &str, catches_up: bool) -> WordMatches {
+        let request = WordRequest::Find {
+            keywords: Keyword::parse_all(query, Fields::ALL),
+            newest: MessageId(0),
+            catches_up,
+        };
+        match self.index.answer(self.key().0, ACCOUNT, request).await {
+            Some(WordReply::Matches(matches)) => matches,
+            other => panic!("no matches: {other:?}"),
+        }
+    }
+
+    /// Does all background work.
+    pub(super) async fn settle(&self) {
+        for content in Content::ALL {
+            while self
+                .index
+                .background_step(self.key(), content)
+                .await
+                .unwrap()
+            {}
+        }
+    }
+
+    /// Runs a round of erasure on both shards.
+    pub(super) async fn erase(&mut self) {
+        self.operations += 1;
+        let (index, log_index) = (self.index.clone(), self.operations);
+        let erasure = tokio::task::spawn_blocking(move || {
+            for shard in [1, 2] {
+                while index.erase(ShardId(shard), log_index).unwrap().is_some() {}
+            }
+        });
+        erasure.await.unwrap();
+    }
+
+    pub(super) fn files(&self) -> Vec<PathBuf> {
+        let dirs = ["1/1", "2/1"].map(|dir| numbered_entries(&self.dir.path().join(dir)).unwrap());
+        dirs.into_iter().flatten().map(|(_, path)| path).collect()
+    }
+}
+
+/// Returns a message whose second part, if any, is a document.
+pub(super) fn message(text: &str, document: Option<&str>) -> String {
+    let part = document.map_or_else(String::new, |words| {
+        format!("--b\r\nContent-Type: application/pdf\r\n\r\nDOC {words}\r\n")
+    });
+    format!(
+        "From: ann@client.example\r\nContent-Type: multipart/mixed; boundary=b\r\n\r\n\
+         --b\r\nContent-Type: text/plain; charset=utf-8\r\n\r\n{text}\r\n{part}--b--\r\n"
+    )
+}
