@@ -21,7 +21,7 @@ use mailrook_imap_proto::pop3::{
     Pop3State,
 };
 use mailrook_net::SessionEndReason;
-use mailrook_store_api::{StallObserver, StoreError, with_stall_observer};
+use mailrook_store_api::{SharedBarrier, StallObserver, StoreError, with_stall_observer};
 
 #[cfg(test)]
 pub(crate) use self::lock::WAIT_MAX as LOCK_WAIT_MAX;
@@ -138,7 +138,7 @@ async fn drive_session(client: MailClientConnection, context: Arc<MailAccessCont
     let overdue = session.client_info.end_signal.clone().wait_until_overdue();
     let end = tokio::select! {
         biased;
-        end = with_stall_observer(observer, session.run()) => end,
+        end = with_stall_observer(observer, SharedBarrier::scope(session.run())) => end,
         // An error reply cannot be sent in the middle of a response.
         () = overdue => {
             log_forced_close(&session.stream);

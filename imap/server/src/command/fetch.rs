@@ -6,6 +6,7 @@
 
 mod binary;
 mod body;
+mod download;
 mod item;
 mod page;
 mod pipeline;
@@ -32,6 +33,7 @@ use tokio::time::Instant;
 pub(super) use self::body::{FetchedMessage, SectionBytes};
 pub(crate) use self::pipeline::FetchPipeline;
 use self::{
+    download::DownloadPlanner,
     item::ItemPrinter,
     page::{DETAIL_PAGE, Page, PageReader},
 };
@@ -110,6 +112,7 @@ pub(crate) async fn send(
     else {
         return Err(TaggedResponse::bad("select a mailbox first").into());
     };
+    let bodies = BodyReadAhead::default();
     let mut fetcher = Fetcher {
         store: &*context.store,
         context: &context,
@@ -128,7 +131,7 @@ pub(crate) async fn send(
         planned_bodies: None,
         problem: None,
     };
-    let fetched = fetcher.run(&uids, pipeline).await;
+    let fetched = fetcher.run(&uids, pipeline, &bodies).await;
     let (out, problem) = (fetcher.out, fetcher.problem);
     // The buffered output of `stream` follows everything already sent from `out`, so the order is
     // preserved.
@@ -173,6 +176,7 @@ async fn send_vanished(
 }
 
 /// Requested items of a FETCH, and the data needed to return them.
+#[derive(Clone, Copy)]
 struct FetchPlan<'f> {
     fetch: &'f FetchCommand,
     tell_uid: bool,
@@ -275,7 +279,7 @@ struct Fetcher<'s> {
     plan: FetchPlan<'s>,
     /// Thread id of each message in the current page, if THREADID is requested.
     threads: HashMap<MessageId, ThreadId>,
-    /// Read-ahead that the command shares with other pipelined commands.
+    /// Read-ahead that spans several batches, or several pipelined commands.
     planned_bodies: Option<&'s BodyReadAhead>,
     /// Error response to send instead of OK when the command completes.
     problem: Option<TaggedResponse>,
@@ -287,6 +291,7 @@ impl<'s> Fetcher<'s> {
         &mut self,
         uids: &UidSet,
         pipeline: Option<&'s mut FetchPipeline>,
+        bodies: &'s BodyReadAhead,
     ) -> Result<bool, CommandError> {
         // A right that is granted during the command does not apply to it, because pages are read
         // ahead.
@@ -315,12 +320,27 @@ impl<'s> Fetcher<'s> {
         }
         let mut pages = uid_pages(uids, self.page_len());
         let mut next = reader.read(pages.next()).await?;
+        let planner = DownloadPlanner {
+            context: self.context,
+            reader,
+            plan: self.plan,
+            bodies,
+        };
+        let is_long =
+            uids.len() > u64::from(SEEN_PAGE) || next.as_ref().is_some_and(Page::is_large);
+        let plans_ahead = is_long && self.marks_seen();
+        if plans_ahead {
+            self.planned_bodies = Some(bodies);
+            let first = uid_pages(uids, SEEN_PAGE).next();
+            planner.add_page(first).await;
+        }
         let (mut missing, mut is_slow) = (false, false);
         while let Some(page) = next {
             let (following, begun) = (pages.next(), Instant::now());
             let ahead = following.clone().filter(|_| !is_slow);
+            let planning = planner.add_page(following.clone().filter(|_| plans_ahead));
             // A failed read must not interrupt a response.
-            let reading = async { Ok(reader.read(ahead).await) };
+            let reading = async { Ok(futures::future::join(reader.read(ahead), planning).await.0) };
             let sending = async {
                 missing |= self.page(page).await?;
                 Ok::<_, CommandError>(begun.elapsed())

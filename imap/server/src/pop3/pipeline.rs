@@ -2,14 +2,14 @@
 //!
 //! Pipelined commands (RFC 2449 §6.6) that have already arrived share one read of their messages'
 //! details. For a client that retrieves messages one by one in order, the next ones are predicted,
-//! and each command only checks that its message still exists. Either way, a command sees all
-//! changes made before it was sent.
+//! and each command only checks that its message still exists. That check may be
+//! [`StaleReads::AGE_MAX`] old.
 
 use std::{num::NonZeroU32, ops::Range, pin::Pin, sync::Arc, time::Duration};
 
 use mailrook_imap_proto::pop3::{Pop3Command, Pop3Framer, Pop3FramerEvent};
 use mailrook_store_api::{
-    ATTACHMENT_LEN_MIN, BodyReadAhead, ParsedMessageDetail, StoreError,
+    ATTACHMENT_LEN_MIN, BodyReadAhead, ParsedMessageDetail, StaleReads, StoreError,
     shard::{BodyChunk, MessageDetail},
 };
 use mailrook_types::{AccountId, Uid, UidSet};
@@ -96,11 +96,14 @@ impl Pipeline {
         let uid = |command: &Retrieval| Some(maildrop.message(command.number.get())?.uid);
         if arrived == 1 && self.predicted.contains(&number) {
             let uids: UidSet = uid(&command).into_iter().collect();
-            let found = store.flags(account, maildrop.mailbox(), uids.clone(), 1);
+            let found = store.index(account, maildrop.mailbox(), uids.clone(), 1);
+            let found = StaleReads::ImmutableItems.scope(found);
             if found.await?.is_none_or(|found| found.is_empty()) {
                 self.details.retain(|detail| !uids.contains(detail.uid));
             }
             self.left = 1;
+            self.extend_prediction(context, (account, maildrop), command)
+                .await;
             return Ok(());
         }
         self.free_batch();
@@ -110,12 +113,53 @@ impl Pipeline {
         };
         let numbers = predicted.clone().filter_map(NonZeroU32::new);
         commands.extend(numbers.map(|number| Retrieval { number, ..command }));
+        self.add_commands(context, (account, maildrop), &commands)
+            .await?;
+        (self.left, self.predicted) = (arrived, predicted);
+        Ok(())
+    }
+
+    /// Predicts further commands once half of the prediction is used, so that the disk stays busy.
+    async fn extend_prediction(
+        &mut self,
+        context: &MailAccessContext,
+        (account, maildrop): (AccountId, &Maildrop),
+        command: Retrieval,
+    ) {
+        let (kept, wanted) = (self.latest..self.predicted.end, self.predict());
+        if kept.len() > wanted.len() / 2 {
+            return;
+        }
+        self.predicted = kept.start..wanted.end;
+        let commands: Vec<Retrieval> = (kept.end..wanted.end)
+            .filter_map(NonZeroU32::new)
+            .map(|number| Retrieval { number, ..command })
+            .collect();
+        let kept: UidSet = kept
+            .filter_map(|number| Some(maildrop.message(number)?.uid))
+            .collect();
+        self.details.retain(|detail| kept.contains(detail.uid));
+        let adding = self.add_commands(context, (account, maildrop), &commands);
+        // After an error, each command reads its own details.
+        let _ = StaleReads::Details.scope(adding).await;
+    }
+
+    /// Reads the details that the commands need, and plans the reads of their bodies.
+    async fn add_commands(
+        &mut self,
+        context: &MailAccessContext,
+        (account, maildrop): (AccountId, &Maildrop),
+        commands: &[Retrieval],
+    ) -> Result<(), StoreError> {
+        let store = &*context.store;
+        let uid = |command: &Retrieval| Some(maildrop.message(command.number.get())?.uid);
         let uids: UidSet = commands.iter().filter_map(uid).collect();
         if !uids.is_empty() {
             let details = store.details(account, maildrop.mailbox(), uids, COMMANDS_MAX as u32);
-            self.details = details.await?.unwrap_or_default();
+            self.details.extend(details.await?.unwrap_or_default());
+            self.details.sort_by_key(|detail| detail.uid);
         }
-        for command in &commands {
+        for command in commands {
             if let Some(detail) = uid(command).and_then(|uid| self.detail(uid)) {
                 let end = match command.is_top {
                     true => command.first_read_len(detail),
@@ -131,7 +175,6 @@ impl Pipeline {
                 body.plan(0..end);
             }
         }
-        (self.left, self.predicted) = (arrived, predicted);
         Ok(())
     }
 

@@ -175,6 +175,33 @@ async fn retr_in_order_reads_bodies_in_batches() {
     assert!(reads <= 40, "{reads} reads");
 }
 
+#[tokio::test(start_paused = true)]
+async fn prefetching_starts_only_once_in_a_long_download() {
+    for is_pop3 in [true, false] {
+        let rig = Rig::new().await;
+        let messages: Vec<String> = (1..=300).map(|n| message(n, 4)).collect();
+        rig.add_raw(messages.clone()).await;
+        let before = rig.twin.body_reads();
+        if is_pop3 {
+            let mut wire = pop3::logged_in(&rig).await;
+            for (message, number) in messages.iter().zip(1..) {
+                assert!(retrieve(&mut wire, number).await.as_ref() == Some(message));
+            }
+        } else {
+            let mut imap = rig.selected().await;
+            imap.send(b"a1 FETCH 1:* BODY[]\r\n").await;
+            let output = imap.lines_until("a1 OK").await.join("\r\n");
+            let mut rest = output.as_str();
+            for message in &messages {
+                rest = rest.split_once(message.as_str()).unwrap().1;
+            }
+        }
+        // Each start follows 32 single reads.
+        let reads = rig.twin.body_reads() - before;
+        assert!(reads < 64, "POP3 {is_pop3}: {reads} reads");
+    }
+}
+
 #[tokio::test]
 async fn a_predicted_retr_sees_an_expunge_and_any_order_works() {
     let rig = Rig::new().await;
@@ -302,9 +329,12 @@ fn with_attachments() -> String {
 #[tokio::test]
 async fn fetch_of_a_section_reads_no_other_attachment() {
     let rig = Rig::new().await;
-    rig.add_raw([with_attachments()]).await;
+    let signed = format!("DKIM-Signature: b=signed\r\n{}", with_attachments());
+    rig.add_raw([signed]).await;
     let mut imap = rig.selected().await;
     for (items, expected) in [
+        ("FLAGS RFC822.SIZE BODY.PEEK[HEADER]", "boundary=b"),
+        ("BODY.PEEK[HEADER.FIELDS (DKIM-Signature)]", "b=signed"),
         ("BODY.PEEK[HEADER] BODY.PEEK[1]", "first text"),
         ("BODY.PEEK[2.MIME] BODY.PEEK[3.MIME]", "X-Name: large"),
         ("BODY.PEEK[4] BODY.PEEK[1]", "last text"),

@@ -138,6 +138,10 @@ impl Prefetcher {
         };
         while self.sequential_kib >= SEQUENTIAL_KIB_MIN && self.batches.len() < batches_max {
             let start = self.requested_to.max(plan.position(after));
+            // Prefetching resumes as soon as the plan grows.
+            if plan.next_reads(start, 1, u32::MAX).ranges.is_empty() {
+                break;
+            }
             match Batch::request(&mut **source, store, account, plan, start) {
                 Some(batch) => {
                     self.requested_to = batch.end;
@@ -158,8 +162,7 @@ fn is_long(plan: &Plan, after: u32) -> bool {
 }
 
 impl Batch {
-    /// Starts reading the plan at `start`. Returns `None` at the end of the plan, and if there is no
-    /// memory or local replica for it.
+    /// Starts reading the plan at `start`. Returns `None` without memory or a local replica.
     fn request(
         source: &mut dyn BodyPrefetcher,
         store: &dyn Mailstore,
@@ -168,9 +171,6 @@ impl Batch {
         start: PlanPosition,
     ) -> Option<Batch> {
         let next = plan.next_reads(start, super::WINDOW_READS_MAX, BATCH_KIB_MAX);
-        if next.ranges.is_empty() {
-            return None;
-        }
         let memory = next.try_reserve(store.memory_pool(), account)?;
         Some(Batch {
             bytes: source.start(next.ranges.clone())?,

@@ -25,6 +25,18 @@ pub(super) struct Page {
     pub(super) details: DetailPages,
 }
 
+impl Page {
+    /// True if the page has several messages, which may be too large to be marked as seen at once.
+    pub(super) fn is_large(&self) -> bool {
+        let sizes = self
+            .entries
+            .iter()
+            .flatten()
+            .map(|entry| u64::from(entry.size));
+        self.requested > 1 && sizes.sum::<u64>() > SEEN_BYTES_MAX
+    }
+}
+
 /// Source of a command's pages.
 #[derive(Clone, Copy)]
 pub(super) struct PageReader<'s> {
@@ -90,7 +102,7 @@ impl PageReader<'_> {
         Some(first)
     }
 
-    fn details(self, uids: UidSet) -> DetailPages {
+    pub(super) fn details(self, uids: UidSet) -> DetailPages {
         DetailPages::new(self.account, self.mailbox, uids, DETAIL_PAGE)
     }
 }
