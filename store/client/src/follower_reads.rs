@@ -24,6 +24,11 @@ impl StoreClient {
         shard: ShardId,
         query: &ShardQuery,
     ) -> Result<ShardAnswer, StoreError> {
+        if let Some(read) = self.inner.groups.local_read(shard, query)
+            && let Some(answer) = read.await
+        {
+            return Ok(answer);
+        }
         if let Some(existence) = existence_query(query)
             && let Some(replica) = self.local_follower(shard)
         {

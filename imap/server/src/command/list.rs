@@ -6,10 +6,12 @@ mod tree;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    pin::pin,
     sync::Arc,
     time::Duration,
 };
 
+use futures::future::{Either, select};
 use mailrook_imap_proto::{
     command::{ListCommand, ListReturnOptions, ListSelectionOptions},
     response::{ListAttributes, ListResponse},
@@ -288,13 +290,22 @@ async fn mailboxes(
 ) -> Result<ListableMailboxes, CommandError> {
     let own = session.account()?.id;
     let store = Arc::clone(&session.context.store);
+    let read_own = pin!(store.mailboxes_by_prefix(own, prefix));
+    let (mailboxes, found) = match with_others {
+        false => (read_own.await?, None),
+        // The reads share a round trip. A delay of the user's own shard is not the other users'.
+        true => match select(read_own, Box::pin(session.list_shared_mailboxes())).await {
+            Either::Left((list, shared)) => {
+                let list = list?;
+                (list, Some(timeout(SHARED_MAILBOXES_TIMEOUT, shared).await))
+            }
+            Either::Right((found, read_own)) => (read_own.await?, Some(Ok(found))),
+        },
+    };
     // An account without a mailbox list is being moved, or was removed after login.
-    let mut mailboxes = store
-        .mailboxes_by_prefix(own, prefix)
-        .await?
-        .ok_or_else(mailboxes_unavailable)?;
+    let mut mailboxes = mailboxes.ok_or_else(mailboxes_unavailable)?;
     let mut others = BTreeMap::new();
-    if with_others {
+    if let Some(found) = found {
         let known: BTreeSet<MailboxName> = mailboxes
             .mailboxes
             .iter()
@@ -302,11 +313,6 @@ async fn mailboxes(
             .filter(|name| name.as_str().starts_with(OTHER_USERS))
             .cloned()
             .collect();
-        let found = timeout(
-            SHARED_MAILBOXES_TIMEOUT,
-            Box::pin(session.list_shared_mailboxes()),
-        )
-        .await;
         let follows = |name: &MailboxName| name.as_str().starts_with(OTHER_USERS);
         let found = match found {
             Ok(Ok(found)) => found,

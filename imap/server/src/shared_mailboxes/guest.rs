@@ -127,12 +127,12 @@ impl SelectedMailbox {
         if guest.checked_at.elapsed() < RIGHTS_KEPT {
             return Ok(());
         }
-        let mailbox = MailboxRef::Id(self.id);
+        let (mailbox, begun) = (MailboxRef::Id(self.id), Instant::now());
         guest
             .refresh_subjects(&*self.directory, self.account)
             .await?;
         self.rights = guest.rights(store, self.account, mailbox).await?;
-        guest.checked_at = Instant::now();
+        guest.checked_at = begun;
         match self.rights.contains(Rights::READ) {
             true => Ok(()),
             false => Err(CommandError::CloseSession(

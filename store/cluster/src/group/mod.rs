@@ -40,6 +40,17 @@ pub trait ConsensusGroup: Send + Sync + 'static {
     /// acknowledged before this call. Concurrent callers share one ReadIndex round.
     fn read_barrier(&self) -> BoxFuture<'_, Result<(), GroupError>>;
 
+    /// Like [`ConsensusGroup::read_barrier`], for a read that began on another node. After it began,
+    /// that node's [`ConsensusGroup::leader_and_term`] must have returned this node and the term.
+    /// Takes no round trip if the two nodes are a quorum.
+    fn read_barrier_confirmed_by(
+        &self,
+        _follower: NodeId,
+        _term: u64,
+    ) -> BoxFuture<'_, Result<(), GroupError>> {
+        self.read_barrier()
+    }
+
     /// Calls `visit` once with a snapshot of the applied state and the current log time.
     ///
     /// The log time determines what has expired. It is no earlier than any command in the snapshot,
@@ -87,7 +98,8 @@ pub trait ConsensusGroup: Send + Sync + 'static {
     }
 
     /// Returns the leader known to this replica, and its term. A later one may exist. While a
-    /// replica names itself with the same term, its state only advances.
+    /// replica names itself with the same term, its state only advances. A replica that names
+    /// another node has not voted for a later one.
     fn leader_and_term(&self) -> Option<(NodeId, u64)> {
         let status = self.status();
         Some((NodeId(status.leader?), status.term))

@@ -79,6 +79,7 @@ struct State {
     slow_link: Option<(u32, Instant)>,
     /// State of the replicas that apply nothing more.
     frozen: BTreeMap<(NodeId, ShardId), MemorySnapshot>,
+    notifies: bool,
     /// Node whose replicas fail all reads.
     damaged: Option<NodeId>,
     /// Number of requests to each node.
@@ -182,6 +183,7 @@ impl Cluster {
                 round_trip: Duration::ZERO,
                 slow_link: None,
                 frozen: BTreeMap::new(),
+                notifies: true,
                 damaged: None,
                 requests: BTreeMap::new(),
                 reply_bytes: 0,
@@ -275,6 +277,11 @@ impl Cluster {
                 state.frozen.insert((node, *shard), log.store.snapshot());
             }
         }
+    }
+
+    /// Stops notifying sessions of changes, like a replica that has not applied them yet.
+    pub fn withhold_notifications(&self) {
+        self.state.lock().notifies = false;
     }
 
     /// Makes all reads of a node's replicas fail, while these keep running.
@@ -531,11 +538,14 @@ impl Cluster {
         self: &Arc<Self>,
         node: NodeId,
         shard: ShardId,
+        is_confirmed: bool,
     ) -> Result<(), GroupError> {
         self.require_leader(node, shard)?;
         let (takes, fault) = self.draw();
         sleep(takes / 4).await;
-        self.wait_round_trip().await;
+        if !is_confirmed {
+            self.wait_round_trip().await;
+        }
         self.state.lock().meta_barriers += usize::from(shard == ShardId::META);
         self.state.lock().shard_barriers += usize::from(shard != ShardId::META);
         match fault {
@@ -575,10 +585,12 @@ impl Cluster {
             self.state.lock().before.insert(shard, before);
         }
         log.store.write(batch).unwrap();
-        // Fails if nobody listens.
-        let _ = log
-            .touched
-            .send(GroupChange::Keys(applied.change_notifications.into()));
+        if self.state.lock().notifies {
+            // Fails if nobody listens.
+            let _ = log
+                .touched
+                .send(GroupChange::Keys(applied.change_notifications.into()));
+        }
         applied.reply.into()
     }
 
@@ -625,7 +637,21 @@ impl ConsensusGroup for Copy {
     }
 
     fn read_barrier(&self) -> BoxFuture<'_, Result<(), GroupError>> {
-        self.cluster.read_barrier(self.node, self.shard).boxed()
+        self.cluster
+            .read_barrier(self.node, self.shard, false)
+            .boxed()
+    }
+
+    /// [`FRONT`] stands for one of three voters.
+    fn read_barrier_confirmed_by(
+        &self,
+        follower: NodeId,
+        term: u64,
+    ) -> BoxFuture<'_, Result<(), GroupError>> {
+        let is_confirmed = (follower, term) == (FRONT, self.status().term);
+        self.cluster
+            .read_barrier(self.node, self.shard, is_confirmed)
+            .boxed()
     }
 
     fn visit_state(&self, visit: &mut dyn FnMut(&dyn ReadView, i64)) -> Result<(), GroupError> {

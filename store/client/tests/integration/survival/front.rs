@@ -60,6 +60,23 @@ impl FrontEnd {
     /// With `has_copies` the front end has replicas, which never lead.
     pub async fn new(cluster: Arc<Cluster>, has_copies: bool) -> FrontEnd {
         let store = cluster.client(FRONT, has_copies);
+        FrontEnd::with_directory(cluster, Arc::new(store.clone()), store).await
+    }
+
+    /// Front end with replicas, shared mailboxes and a directory cache, like that of a real node.
+    pub async fn with_sharing(cluster: Arc<Cluster>) -> FrontEnd {
+        let store = cluster.client(FRONT, true);
+        let directory = Arc::new(store.cached_directory());
+        let front = FrontEnd::with_directory(cluster, directory, store).await;
+        front.context.enable_sharing(Arc::new(front.store.clone()));
+        front
+    }
+
+    async fn with_directory(
+        cluster: Arc<Cluster>,
+        directory: Arc<dyn AccountDirectory>,
+        store: StoreClient,
+    ) -> FrontEnd {
         store.register_shards(SHARDS.to_vec()).await.unwrap();
         let account = add_account(&store).await;
         let logins = LoginServices {
@@ -79,7 +96,7 @@ impl FrontEnd {
         let (trigger, shutdown) = ShutdownTrigger::new();
         let context = MailAccessContext::new(
             Arc::new(store.clone()),
-            Arc::new(store.clone()),
+            directory,
             logins,
             BlockingPool::new(2, 1000),
             settings_without_cache(),

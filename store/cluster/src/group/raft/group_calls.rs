@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use super::{
     TableCondition,
     raft_group::{RaftGroup, in_flight_kib},
+    term_check::TermConfirmation,
     types::{CommandOutcome, LogCommand, ProposalResponder},
 };
 use crate::{
@@ -51,6 +52,20 @@ impl ConsensusGroup for RaftGroup {
             }
             self.barrier.wait().await?;
             // Checked last: Raft counts the entries that a log-only replica passes over as applied.
+            self.check_not_log_only()
+        }
+        .boxed()
+    }
+
+    fn read_barrier_confirmed_by(
+        &self,
+        follower: NodeId,
+        term: u64,
+    ) -> BoxFuture<'_, Result<(), GroupError>> {
+        async move {
+            self.admission.record_read_barrier();
+            let confirmation = TermConfirmation { follower, term };
+            self.barrier.wait_confirmed(confirmation).await?;
             self.check_not_log_only()
         }
         .boxed()

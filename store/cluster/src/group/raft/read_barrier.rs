@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use futures::future::join;
+use futures::{TryFutureExt, future::join};
 use openraft::{
     error::{Fatal, LinearizableReadError, RaftError},
     raft::linearizable_read::LinearizerOption,
@@ -24,7 +24,7 @@ use tokio::{sync::oneshot, time::Instant};
 
 use super::{
     replica_state::ReplicaState,
-    term_check::TermCheck,
+    term_check::{TermCheck, TermConfirmation},
     types::{Raft, RaftTypes},
 };
 use crate::{
@@ -164,14 +164,29 @@ impl ReadBarrier {
             self.runtime.spawn(async move {
                 barrier
                     .shared_rounds
-                    .run(|| barrier.confirm_leadership())
+                    .run(|| barrier.confirm_leadership(None).map_ok(drop))
                     .await
             });
         }
         result.await.unwrap_or(Err(GroupError::Timeout))
     }
 
-    async fn confirm_leadership(&self) -> Result<(), GroupError> {
+    /// Like [`ReadBarrier::wait`], but joins a round only if the confirmation is not enough.
+    pub(super) async fn wait_confirmed(
+        self: &Arc<Self>,
+        confirmation: TermConfirmation,
+    ) -> Result<(), GroupError> {
+        if self.confirm_leadership(Some(confirmation)).await? {
+            return Ok(());
+        }
+        self.wait().await
+    }
+
+    /// Repeats ReadIndex until it passes. With a confirmation, it tries once, and may return false.
+    async fn confirm_leadership(
+        &self,
+        confirmation: Option<TermConfirmation>,
+    ) -> Result<bool, GroupError> {
         let mut deadline = Instant::now() + BARRIER_TIMEOUT;
         let in_flight = self.timer.start();
         loop {
@@ -180,14 +195,14 @@ impl ReadBarrier {
             let is_confirmed = AtomicBool::new(false);
             let has_passed = tokio::select! {
                 biased;
-                passed = self.attempt(deadline, &is_confirmed) => passed?,
+                passed = self.attempt(confirmation, deadline, &is_confirmed) => passed?,
                 () = self.replica_state.wait_newer_leader() => false,
                 () = self.expire(&mut deadline, &is_confirmed, &in_flight) => {
                     return Err(GroupError::Timeout);
                 }
             };
-            if has_passed {
-                return Ok(());
+            if has_passed || confirmation.is_some() {
+                return Ok(has_passed);
             }
         }
     }
@@ -207,6 +222,7 @@ impl ReadBarrier {
     /// Runs ReadIndex in the current term. Returns false if it must be repeated.
     async fn attempt(
         &self,
+        confirmation: Option<TermConfirmation>,
         deadline: Instant,
         is_confirmed: &AtomicBool,
     ) -> Result<bool, GroupError> {
@@ -235,12 +251,17 @@ impl ReadBarrier {
         if !vote.committed || linearizer.read_log_id().log_id().leader_id != vote.leader_id {
             return Ok(false);
         }
+        let configs = members.membership().get_joint_config();
+        if confirmation.is_some_and(|given| !given.completes_quorum(vote, configs)) {
+            return Ok(false);
+        }
         let confirmed = async {
-            let configs = members.membership().get_joint_config();
-            let heartbeat = || self.send_heartbeat();
-            self.term_check
-                .confirm(vote, configs, deadline, heartbeat)
-                .await;
+            if confirmation.is_none() {
+                let heartbeat = || self.send_heartbeat();
+                self.term_check
+                    .confirm(vote, configs, deadline, heartbeat)
+                    .await;
+            }
             is_confirmed.store(true, Ordering::Relaxed);
             linearizer.await_ready(&self.raft).await
         };

@@ -26,6 +26,22 @@ const QUORUM_LIFETIME: Duration = Duration::from_millis(100);
 /// Time to wait for that quorum before asking the other voters: well above a round trip in a LAN.
 const HEDGE_DELAY: Duration = Duration::from_millis(10);
 
+/// A follower's statement that it followed this node in `term`, made after its read began. It counts
+/// for that read only.
+#[derive(Clone, Copy)]
+pub(super) struct TermConfirmation {
+    pub(super) follower: NodeId,
+    pub(super) term: u64,
+}
+
+impl TermConfirmation {
+    /// True if the statement replaces [`TermCheck::confirm`] with the same arguments.
+    pub(super) fn completes_quorum(self, vote: Vote, configs: &[BTreeSet<u64>]) -> bool {
+        let nodes = BTreeSet::from([vote.leader_id.node_id, self.follower.0]);
+        self.term == vote.leader_id.term && is_quorum(&nodes, configs)
+    }
+}
+
 /// Asks the voters of one group whether they still follow this node.
 pub(super) struct TermCheck {
     shard: ShardId,
@@ -275,6 +291,31 @@ mod tests {
         ] {
             let (check, _) = new_check();
             assert_eq!(seconds(&check, &configs).await, expected, "{configs:?}");
+        }
+    }
+
+    #[test]
+    fn follower_confirms_only_its_term_and_with_a_majority_of_each_configuration() {
+        for (configs, term, expected) in [
+            (vec![vec![0, 1, 2]], 5, true),
+            (vec![vec![0, 1, 2]], 4, false),
+            (vec![vec![0, 1, 2]], 6, false),
+            (vec![vec![0, 1, 2, 3]], 5, false),
+            (vec![vec![0, 1, 2, 3, 4]], 5, false),
+            // The follower is a learner, or has been removed.
+            (vec![vec![0, 2, 3]], 5, false),
+            // The leader is being removed.
+            (vec![vec![1, 2, 3]], 5, false),
+            (vec![vec![0, 1, 2], vec![0, 1, 3]], 5, true),
+            (vec![vec![0, 1, 2], vec![0, 2, 3]], 5, false),
+            (vec![vec![0, 2, 3], vec![0, 1, 2]], 5, false),
+        ] {
+            let configs: Vec<BTreeSet<u64>> =
+                configs.into_iter().map(BTreeSet::from_iter).collect();
+            let follower = NodeId(1);
+            let confirmation = TermConfirmation { follower, term };
+            let is_enough = confirmation.completes_quorum(Vote::new_committed(5, 0), &configs);
+            assert_eq!(is_enough, expected, "{configs:?} in term {term}");
         }
     }
 

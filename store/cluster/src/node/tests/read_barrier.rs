@@ -5,6 +5,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mailrook_types::NodeId;
+
 use super::{
     machine::command,
     test_cluster::{Cluster, ONE, TIMEOUT},
@@ -80,4 +82,27 @@ async fn barrier_passes_with_followers_of_an_older_release() {
     leader.read_barrier().await.unwrap();
     cluster.put(ONE, 4, b"after").await;
     cluster.wait_for_value(ONE, 4, b"after").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_voter_in_the_same_term_replaces_the_term_check() {
+    let (cluster, leader) = settled_cluster().await;
+    let (id, term) = leader.leader_and_term().unwrap();
+    let voter = cluster.other_than(id);
+    let checks = &cluster.peer_requests.term_checks;
+    for (follower, term, is_enough) in [
+        (voter, term, true),
+        (voter, term + 1, false),
+        (NodeId(u64::MAX), term, false),
+    ] {
+        checks.store(0, Ordering::Relaxed);
+        for _ in 0..20 {
+            let barrier = leader.read_barrier_confirmed_by(follower, term);
+            barrier.await.unwrap();
+        }
+        let checks = checks.load(Ordering::Relaxed);
+        assert_eq!(checks < 20, is_enough, "{checks} checks");
+    }
+    let follower = cluster.group(voter, ONE);
+    assert!(follower.read_barrier_confirmed_by(id, term).await.is_err());
 }

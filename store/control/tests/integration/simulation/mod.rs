@@ -35,8 +35,8 @@ use failure::Failure;
 use front::Retry;
 use mailrook_cluster::FaultInjection;
 use run::{
-    NodeTraffic, Scenario, measure_traffic, run, run_clock_jumps, run_gray_failure, run_old_copy,
-    run_slow_disks, run_stalled_successor,
+    NodeTraffic, Scenario, measure_traffic, run, run_clock_jumps, run_follower_reads,
+    run_gray_failure, run_old_copy, run_slow_disks, run_stalled_successor,
 };
 
 /// Default number of seeds: one for each size of cluster and number of shards. `test --long` raises it to 1,000.
@@ -102,6 +102,11 @@ fn a_healthy_majority_serves_under_gray_failures() {
         println!("seed {seed}: {faults}: {}", outcome.lines().next().unwrap());
         result.map(drop)
     });
+}
+
+#[test]
+fn reads_through_followers_are_linearizable_while_membership_changes() {
+    try_seeds(2, run_follower_reads);
 }
 
 #[test]

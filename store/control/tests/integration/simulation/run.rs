@@ -2,6 +2,7 @@
 //! checked.
 
 mod clock_jumps;
+mod follower_reads;
 mod gray_failure;
 mod growth;
 mod old_copy;
@@ -38,6 +39,7 @@ use crate::simulation::{
     world::{EPOCH_MS, FRONT, World},
 };
 pub use clock_jumps::run_clock_jumps;
+pub use follower_reads::run_follower_reads;
 pub use gray_failure::run_gray_failure;
 pub use growth::{NodeTraffic, measure_traffic};
 pub use old_copy::run_old_copy;
