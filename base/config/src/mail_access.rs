@@ -7,7 +7,7 @@ use super::{
     HiddenExtension,
     declaration::{defaults, settings},
     memory::message_share,
-    value::{ByteSize, TimeSpan, single_line, size, span, string_list},
+    value::{ByteSize, TimeSpan, boolean, single_line, size, span, string_list},
 };
 
 settings! {
@@ -52,6 +52,10 @@ settings! {
     pub struct Pop3Config for Plain("pop3") {
         /// Inactivity timeout. RFC 1939 §3 requires at least 10 minutes.
         idle_timeout: TimeSpan = "10m", span("10m", "1d");
+        /// Allow only one session per account (RFC 1939 §4). Dovecot's default is `false`.
+        lock_session: bool = true, boolean;
+        /// Mark retrieved messages as read when the session ends. Dovecot's default is `true`.
+        mark_seen: bool = false, boolean;
     }
 }
 

@@ -1,6 +1,6 @@
 //! POP3 sessions (RFC 1939, RFC 2449, RFC 2595, RFC 5034, RFC 6856).
 //!
-//! A session locks the maildrop, lists INBOX once, and atomically removes the deleted messages at
+//! A session may lock the maildrop, lists INBOX once, and atomically removes deleted messages at
 //! QUIT. `maildrop` holds the message list and `lock` the lock. `authorization` implements the
 //! commands before login and `transaction` those after it. `retrieve` sends messages, and
 //! `pipeline` reads ahead.
@@ -168,7 +168,7 @@ async fn drive_session(client: MailClientConnection, context: Arc<MailAccessCont
     }
     // Release the lock before the client sees the session end.
     if let Some(open) = session.transaction.take() {
-        open.maildrop.close().await;
+        Box::pin(open.close(&*session.context.store)).await;
     }
     session.stream.close().await;
 }

@@ -34,9 +34,12 @@ pub(super) struct Maildrop {
     uid_validity: UidValidity,
     list: Arc<MaildropList>,
     deleted: UidSet,
+    /// Messages to mark as seen when the session ends.
+    retrieved: UidSet,
     /// Number of messages and their total size in bytes, excluding those marked as deleted.
     total: (u32, u64),
-    lock: MaildropGuard,
+    /// `None` if concurrent sessions are allowed.
+    lock: Option<MaildropGuard>,
 }
 
 /// Messages of an INBOX.
@@ -108,7 +111,10 @@ impl Maildrop {
             )
         };
         // Lock first, so that no other session removes messages from the list.
-        let lock = MaildropGuard::acquire(context, account).await?;
+        let lock = match context.settings.pop3.lock_session {
+            true => Some(MaildropGuard::acquire(context, account).await?),
+            false => None,
+        };
         let store = &*context.store;
         let refused = |error| ErrorReply::from_store_error(&error);
         let status = store.maildrop_status(account).await.map_err(refused)?;
@@ -120,6 +126,7 @@ impl Maildrop {
             uid_validity: status.uid_validity,
             list,
             deleted: UidSet::new(),
+            retrieved: UidSet::new(),
             total: (0, 0),
             lock,
         };
@@ -175,13 +182,24 @@ impl Maildrop {
         self.total.1 -= u64::from(message.size);
     }
 
+    /// Records that RETR has sent a message.
+    pub(super) fn note_retrieved(&mut self, number: NonZeroU32) {
+        if let Some(message) = self.message(number.get()) {
+            self.retrieved.insert(message.uid);
+        }
+    }
+
+    pub(super) fn retrieved(&self) -> &UidSet {
+        &self.retrieved
+    }
+
     /// Operation that atomically removes all messages marked as deleted; `None` if there are none.
     pub(super) fn removal(&self) -> Option<AccountOperation> {
         if self.deleted.is_empty() {
             return None;
         }
         let (mailbox, uids) = (self.mailbox, self.deleted.clone());
-        Some(match self.lock.holder() {
+        Some(match self.lock.as_ref().and_then(MaildropGuard::holder) {
             Some(holder) => AccountOperation::CloseMaildrop {
                 holder,
                 mailbox,
@@ -193,16 +211,22 @@ impl Maildrop {
 
     /// Records that the deleted messages were removed, which has released the lock as well.
     pub(super) fn note_removed(&mut self) {
-        self.lock.mark_released();
+        self.retrieved = self.retrieved.difference(&self.deleted);
+        if let Some(lock) = &mut self.lock {
+            lock.mark_released();
+        }
     }
 
     /// Releases the maildrop for the next session.
     pub(super) async fn close(self) {
-        self.lock.release().await;
+        if let Some(lock) = self.lock {
+            lock.release().await;
+        }
     }
 
-    /// Unmarks all deleted messages.
+    /// Unmarks all deleted and, as in Dovecot, all retrieved messages.
     pub(super) fn reset(&mut self) {
+        self.retrieved = UidSet::new();
         self.deleted = UidSet::new();
         self.total = (self.last(), self.list.bytes);
     }

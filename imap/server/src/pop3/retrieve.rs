@@ -80,6 +80,12 @@ impl Pop3Session {
         self.send_body(&mut outgoing, first).await?;
         let stuffer = std::mem::take(&mut outgoing.stuffer);
         stuffer.finish(self.stream.output());
+        if !is_top
+            && self.context.settings.pop3.mark_seen
+            && let Some(open) = &mut self.transaction
+        {
+            open.maildrop.note_retrieved(number);
+        }
         Ok(())
     }
 

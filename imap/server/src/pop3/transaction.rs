@@ -3,13 +3,17 @@
 use std::{borrow::Cow, num::NonZeroU32};
 
 use mailrook_imap_proto::pop3::{Pop3ReplyWriter, Pop3ResponseCode};
-use mailrook_store_api::StoreError;
+use mailrook_store_api::{Mailstore, StoreError, shard::AccountOperation};
+use mailrook_types::{FlagUpdate, Flags, SystemFlags, UidSet};
 
 use super::{
-    Pop3Session, SessionEnd,
+    Pop3Session, SessionEnd, TransactionState,
     maildrop::{Maildrop, MaildropMessage},
 };
-use crate::command_result::CommandError;
+use crate::{
+    command_result::CommandError,
+    uid_pages::{STEP_MESSAGES, uid_pages},
+};
 
 /// Function that writes one line of a LIST or UIDL reply.
 type PrintLine =
@@ -114,7 +118,7 @@ impl Pop3Session {
             return SessionEnd::Quit;
         };
         let Some(removal) = open.maildrop.removal() else {
-            open.maildrop.close().await;
+            open.close(&*self.context.store).await;
             self.writer().ok("goodbye");
             return SessionEnd::Quit;
         };
@@ -125,7 +129,7 @@ impl Pop3Session {
         if removed.is_ok() {
             open.maildrop.note_removed();
         }
-        open.maildrop.close().await;
+        open.close(&*self.context.store).await;
         match removed {
             Ok(_) => self.writer().ok("goodbye, deleted messages removed"),
             Err(failure) => {
@@ -152,5 +156,30 @@ impl Pop3Session {
             }
         }
         SessionEnd::Quit
+    }
+}
+
+impl TransactionState {
+    /// Marks the retrieved messages as seen, and releases the maildrop. The spam filter is not told,
+    /// because a download is no sign that anyone has read the mail.
+    pub(super) async fn close(mut self, store: &dyn Mailstore) {
+        let steps: Vec<UidSet> = uid_pages(self.maildrop.retrieved(), STEP_MESSAGES).collect();
+        for uids in steps {
+            let change = AccountOperation::StoreFlags {
+                mailbox: self.maildrop.mailbox(),
+                uids,
+                unchanged_since: None,
+                update: FlagUpdate::Add,
+                flags: Flags {
+                    system: SystemFlags::SEEN,
+                    keywords: Vec::new(),
+                },
+            };
+            if let Err(failure) = self.account.apply_operation(store, change).await {
+                tracing::warn!(?failure, "cannot mark retrieved messages as seen");
+                break;
+            }
+        }
+        self.maildrop.close().await;
     }
 }

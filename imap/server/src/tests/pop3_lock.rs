@@ -244,3 +244,28 @@ async fn until_all_nodes_know_the_lock_each_front_end_has_its_own() {
     let _held = login(&one, IN).await;
     login(&two, IN_USE).await;
 }
+
+#[tokio::test]
+async fn unlocked_sessions_run_together_and_retr_sets_seen() {
+    let rig = Rig::with(|settings| {
+        settings.pop3.lock_session = false;
+        settings.pop3.mark_seen = true;
+    })
+    .await;
+    rig.add_numbered(5).await;
+    let (mut first, mut second) = (login(&rig, IN).await, login(&rig, IN).await);
+    first
+        .play(
+            "C: RETR 1\nS~ .\nC: RSET\nS: +OK ...
+             C: TOP 2 0\nS~ .\nC: RETR 3\nS~ .\nC: RETR 4\nS~ .",
+        )
+        .await;
+    for client in [&mut second, &mut first] {
+        client
+            .play("C: DELE 5\nS: +OK ...\nC: QUIT\nS: +OK ...")
+            .await;
+    }
+    expect_messages(&rig, 4).await;
+    let mut imap = rig.selected().await;
+    imap.play("C: a SEARCH SEEN\nS: * SEARCH 3 4").await;
+}

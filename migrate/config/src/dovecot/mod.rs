@@ -201,6 +201,7 @@ fn listeners(dir: &ConfigDir, settings: &mut Settings, plan: &mut Plan) {
     if protocols.items().any(|protocol| protocol == "submission") {
         plan.note(&protocols, "for submission, see listen.submission");
     }
+    pop3(&protocols, settings, plan);
     let listen = settings.take("listen");
     let lacks_tls = settings
         .0
@@ -223,6 +224,29 @@ fn listeners(dir: &ConfigDir, settings: &mut Settings, plan: &mut Plan) {
             key,
             addresses,
         );
+    }
+}
+
+/// Translates POP3's behaviour, including Dovecot's defaults, which differ from Mailrook's.
+fn pop3(protocols: &Setting, settings: &mut Settings, plan: &mut Plan) {
+    let is_served = protocols.items().any(|protocol| protocol == "pop3");
+    for (name, key, is_negated) in [
+        ("pop3_lock_session", "pop3.lock_session", false),
+        ("pop3_no_flag_updates", "pop3.mark_seen", true),
+    ] {
+        let global = settings.take(name);
+        let setting = settings.take(&format!("protocol pop3/{name}")).or(global);
+        let value = setting.as_ref().map(|it| it.value.to_ascii_lowercase());
+        let is_yes = matches!(value.as_deref(), Some("yes" | "y" | "1"));
+        if is_served {
+            plan.set(
+                setting.as_ref().unwrap_or(protocols),
+                key,
+                is_yes != is_negated,
+            );
+        } else if let Some(setting) = &setting {
+            plan.not_needed(setting);
+        }
     }
 }
 

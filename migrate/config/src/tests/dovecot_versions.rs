@@ -171,3 +171,24 @@ fn ssl_no_disables_implicit_tls_and_acl_user_is_not_needed() {
     assert_settings(&translation, "listen.imaps = []\nlisten.pop3s = []");
     assert!(!noted(&translation).contains(&"plugin/acl_user"));
 }
+
+#[test]
+fn pop3_keeps_dovecots_locking_and_flag_updates() {
+    for (conf, expected) in [
+        ("", "lock_session = false, mark_seen = true"),
+        (
+            "pop3_lock_session = yes\n",
+            "lock_session = true, mark_seen = true",
+        ),
+        (
+            "pop3_no_flag_updates = no\nprotocol pop3 {\n pop3_no_flag_updates = yes\n}\n",
+            "lock_session = false, mark_seen = false",
+        ),
+    ] {
+        let conf = format!("protocols = pop3\n{conf}");
+        let translation = translate_files(&[("dovecot.conf", conf.as_str())]);
+        assert_settings(&translation, &format!("pop3 = {{ {expected} }}"));
+    }
+    let without = translate_files(&[("dovecot.conf", "protocols = imap\n")]);
+    assert!(!without.settings.contains("mark_seen"));
+}

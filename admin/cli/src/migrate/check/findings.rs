@@ -24,6 +24,7 @@ pub(super) enum Topic {
     Senders,
     Folders,
     Groups,
+    Settings,
     NotChecked,
 }
 
@@ -37,6 +38,7 @@ impl Topic {
             Topic::Senders => "Send-as rights",
             Topic::Folders => "Folders and scripts",
             Topic::Groups => "Accounts to cut over together",
+            Topic::Settings => "Settings",
             Topic::NotChecked => "Not checked",
         }
     }

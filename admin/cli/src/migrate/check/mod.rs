@@ -4,6 +4,7 @@ mod accounts;
 mod addresses;
 mod directory;
 mod findings;
+mod pop3;
 #[cfg(test)]
 mod tests;
 
@@ -66,6 +67,11 @@ async fn check(
     let here = Directory::fetch(&client, &old.site).await?;
     addresses::compare(&old.site, &here, &mut findings);
     check_settings(old, &client, &mut findings).await?;
+    let backends = client.send(AdminRequest::backend_list()).await?;
+    let has_pop3 = backends.iter().any(|backend| backend.pop3.is_some());
+    // A remote server's configuration is unknown, so the defaults are assumed.
+    let pop3_here = context.config().map(|it| it.pop3).unwrap_or_default();
+    pop3::compare(&old.settings, has_pop3, &pop3_here, &mut findings);
 
     let account = |user| MigrationAccount {
         user,
