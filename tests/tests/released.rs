@@ -273,7 +273,12 @@ fn folder(imap: &mut Imap, name: &str) -> Folder {
                 let body = body.get("BODY[]").unwrap().bytes();
                 let digest = Sha256::digest(body);
                 let digest = digest.iter().map(|b| format!("{b:02x}")).collect();
-                (attributes.strip_suffix(')').unwrap().to_owned(), digest)
+                // `\Recent` belongs to the session.
+                let stored = attributes
+                    .replace("\\Recent ", "")
+                    .replace(" \\Recent", "")
+                    .replace("\\Recent", "");
+                (stored.strip_suffix(')').unwrap().to_owned(), digest)
             })
             .collect()
     };

@@ -61,6 +61,7 @@ pub(crate) async fn run(
         ImapCommand::Capability => capability::run(session),
         ImapCommand::Noop | ImapCommand::Check => noop::run(session).await,
         ImapCommand::Logout => {
+            session.await_recent_write().await;
             session.send_untagged(ResponseStatus::Bye, None, "logging out");
             Ok(TaggedResponse::ok("LOGOUT completed"))
         }

@@ -29,6 +29,7 @@ use crate::{
     body_cache::BodyCache,
     command::{search::ReceivedDateCache, sort::SortCache, thread::ThreadCache},
     pop3::MaildropCache,
+    recent::RecentMarks,
     sequence_map_cache::SequenceMapCache,
 };
 
@@ -103,7 +104,7 @@ impl Default for MailAccessSettings {
 }
 
 /// Services and settings shared by all IMAP and POP3 sessions. There must be one instance per
-/// process, because the store assumes at most one POP3 session per account and process.
+/// process, because the store assumes at most one POP3 lock per account and process.
 pub struct MailAccessContext {
     pub(crate) store: Arc<dyn Mailstore>,
     pub(crate) directory: Arc<dyn AccountDirectory>,
@@ -125,6 +126,7 @@ pub struct MailAccessContext {
     /// Accounts whose maildrop is locked, or being locked, by a POP3 session of this process (RFC
     /// 1939 §4).
     pub(crate) locked_maildrops: Mutex<HashSet<AccountId>>,
+    pub(crate) recent_marks: OnceLock<Arc<RecentMarks>>,
     trainer: OnceLock<JunkTrainer>,
     proxy: OnceLock<Arc<dyn BackendProxy>>,
     shared_tables: OnceLock<Arc<dyn SharedTables>>,
@@ -159,6 +161,7 @@ impl MailAccessContext {
             thread_cache: ThreadCache::default(),
             namespaces: NamespaceCache::default(),
             locked_maildrops: Mutex::default(),
+            recent_marks: OnceLock::new(),
             trainer: OnceLock::new(),
             proxy: OnceLock::new(),
             shared_tables: OnceLock::new(),
@@ -189,6 +192,12 @@ impl MailAccessContext {
     /// Spam filter trainer.
     pub(crate) fn trainer(&self) -> Option<&JunkTrainer> {
         self.trainer.get()
+    }
+
+    /// Enables `\Recent`. The tables record which messages have been reported to a session.
+    pub fn enable_recent(&self, tables: Arc<dyn SharedTables>) {
+        // Only the first call has an effect.
+        let _ = self.recent_marks.set(RecentMarks::new(tables));
     }
 
     /// Enables mailbox sharing. The tables record which accounts share mailboxes with which users.

@@ -36,6 +36,7 @@ mod message_summaries;
 mod notify;
 mod pop3;
 mod progress;
+mod recent;
 mod sequence_map;
 mod sequence_map_cache;
 mod session;

@@ -134,15 +134,17 @@ impl ImapSession {
         };
         let store = &*self.context.store;
         account.take_changed();
-        if first_page.is_none() {
-            // The read below covers every change that the watch has signalled so far.
-            selected.take_notice();
+        let mut recent = None;
+        // The read below covers every change that the watch has signalled so far.
+        if first_page.is_none() && selected.take_notice() > Some(selected.known_mod_seq) {
+            recent = selected.look_up_recent();
         }
         selected.refresh_rights(store).await?;
         if selected.watch.is_none() {
             selected.watch = Some(store.watch_account(selected.account).await?);
         }
         let updates = MailboxUpdates::read(store, selected, first_page).await?;
+        selected.add_recent(&updates.arrived, recent).await;
         if !updates.expunged.is_empty() {
             selected
                 .mod_seq_before_expunges
@@ -191,7 +193,7 @@ impl ImapSession {
             selected.announce(&updates.arrived, updates.status.highest_modseq);
             writer.exists(selected.sequence_map.len());
             if !enabled.imap4rev2 {
-                writer.recent(recent_count(&updates.status));
+                writer.recent(selected.recent_count());
             }
         }
         let store = &*self.context.store;
@@ -260,15 +262,8 @@ fn send_flags(
         selected.note_sent_mod_seq(entry.modseq);
     }
     let keywords = entry.flags.keywords.iter().map(|keyword| keyword.as_str());
-    fetch.flags(entry.flags.system, false, keywords);
+    fetch.flags(entry.flags.system, selected.is_recent(entry.uid), keywords);
     fetch.finish();
-}
-
-/// RECENT count, approximated by the number of unseen messages. The server does not track which
-/// session was notified of a message first, and RFC 3501 §2.3.2 says that such a message should
-/// count as recent.
-pub(crate) fn recent_count(status: &MailboxStatus) -> u32 {
-    u32::try_from(status.unseen).unwrap_or(u32::MAX)
 }
 
 /// UIDs of messages that arrive after `status` was read. A session must not add them to its

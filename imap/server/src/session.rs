@@ -27,6 +27,7 @@ use crate::{
     command::fetch::FetchPipeline,
     command_result::{CommandError, TaggedResponse},
     notify::{FlagWrite, all_system_flags},
+    recent::RecentMessages,
     sequence_map::SequenceMap,
     shared_mailboxes::GuestAccess,
 };
@@ -121,6 +122,7 @@ pub(crate) struct SelectedMailbox {
     /// New messages already announced by an interrupted mailbox update, and the MODSEQ up to which
     /// they count as unchanged.
     pub(crate) announced: Option<(UidSet, ModSeq)>,
+    pub(crate) recent: RecentMessages,
     /// Keywords that were sent to the client.
     pub(crate) known_keywords: Vec<Keyword>,
     /// Saved search result, `$` (RFC 9051 §6.4.4.1). It may contain expunged messages.

@@ -25,6 +25,7 @@ mod progress;
 mod qresync;
 mod queries;
 mod read_ahead;
+mod recent;
 mod replace;
 mod replayed_clients;
 mod search;

@@ -438,6 +438,7 @@ fn mail_sessions(
     );
     context.set_trainer(trainer);
     context.set_proxy(Arc::clone(backends) as _);
+    context.enable_recent(Arc::clone(tables));
     context.enable_sharing(Arc::clone(tables));
     let handler = InProcessSessionHandler::new(Arc::clone(&context), Arc::new(sieve));
     (handler, context)

@@ -54,7 +54,11 @@ fn content(imap: &mut Session, mailbox: &str) -> BTreeSet<String> {
     let mut lines: BTreeSet<String> = (fetched.lines())
         .filter(|line| line.contains("UID") || line.starts_with("Subject"))
         .filter(|line| !line.starts_with("d "))
-        .map(|line| line.replace(" \\Recent", ""))
+        .map(|line| {
+            line.replace("\\Recent ", "")
+                .replace(" \\Recent", "")
+                .replace("\\Recent", "")
+        })
         .collect();
     lines.extend(validity.map(str::to_owned));
     lines

@@ -110,6 +110,8 @@ table_ids! {
     EXPIRY_STARTS = SharedTableId(74);
     /// IDs of the shared mailboxes to which each account subscribes: `store/api`.
     SHARED_SUBSCRIPTIONS = SharedTableId(82);
+    /// First UID with `\Recent` in each mailbox of an account: `imap/server`.
+    RECENT_MARKS = SharedTableId(83);
 }
 
 const fn ascend(ids: &[SharedTableId]) -> bool {

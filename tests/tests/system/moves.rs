@@ -84,6 +84,8 @@ fn identity(node: &Node, account: &Account) -> Vec<String> {
         .unwrap()
         .lines();
     imap.ok("SELECT INBOX").unwrap();
+    // No message is recent in a second selection.
+    imap.ok("SELECT INBOX").unwrap();
     let fetch = format!("UID FETCH 1:{MESSAGES} (FLAGS RFC822.SIZE INTERNALDATE EMAILID MODSEQ)");
     all.extend(imap.ok(&fetch).unwrap().lines());
     all.extend(imap.ok("LSUB \"\" *").unwrap().lines());

@@ -309,6 +309,8 @@ pub(crate) async fn end(session: &mut ImapSession, mut append: AppendInProgress)
             UserMailAction::Appended,
         );
     }
+    let target = (appended.mailbox, appended.uid_validity);
+    session.note_added(to.owner, target, appended.uids.first());
     let code = ImapResponseCode::AppendUid(appended.uid_validity, appended.uids);
     if replaced.is_none() {
         return Ok(TaggedResponse::ok("APPEND completed").with_code(code));

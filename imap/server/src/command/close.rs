@@ -14,6 +14,7 @@ pub(crate) async fn close(session: &mut ImapSession) -> CommandResult {
     if !selected.read_only && selected.rights.contains(Rights::EXPUNGE) {
         expunge_in_steps(session, None).await?;
     }
+    session.await_recent_write().await;
     session.set_selected(None);
     Ok(TaggedResponse::ok("CLOSE completed"))
 }

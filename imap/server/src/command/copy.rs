@@ -70,6 +70,8 @@ pub(crate) async fn run(
         trainer.record_action(to.owner, copied.mailbox, &copied.to, action);
     }
     let done = TaggedResponse::ok(format!("{name} completed"));
+    let target = (copied.mailbox, copied.uid_validity);
+    session.note_added(to.owner, target, copied.to.first());
     let code = ImapResponseCode::CopyUid(copied.uid_validity, copied.from, copied.to);
     if !is_move {
         return Ok(done.with_code(code));

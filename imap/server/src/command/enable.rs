@@ -2,6 +2,7 @@
 
 use crate::{
     command_result::{CommandResult, TaggedResponse},
+    recent::RecentMessages,
     session::ImapSession,
 };
 
@@ -12,6 +13,9 @@ pub(crate) fn run(session: &mut ImapSession, names: &[String]) -> CommandResult 
         let name = match name.as_str() {
             "IMAP4REV2" => {
                 session.enabled.imap4rev2 = true;
+                if let Some(selected) = &mut session.selected {
+                    selected.recent = RecentMessages::default();
+                }
                 session.framer.set_utf8(true);
                 "IMAP4rev2"
             }

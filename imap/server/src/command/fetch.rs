@@ -415,13 +415,14 @@ impl<'s> Fetcher<'s> {
 
     fn print_flags_response(&mut self, uid: Uid, flags: &Flags) {
         self.send_new_keywords(flags);
+        let is_recent = self.selected.is_recent(uid);
         self.print_response(uid, |plan, fetch| {
             if plan.tell_uid {
                 fetch.uid(uid);
             }
             for item in &plan.fetch.items {
                 match item {
-                    FetchItem::Flags => item::print_flags(fetch, flags),
+                    FetchItem::Flags => item::print_flags(fetch, flags, is_recent),
                     _ => fetch.uid(uid),
                 }
             }
@@ -634,10 +635,11 @@ impl<'s> Fetcher<'s> {
         self.send_new_keywords(&entry.flags);
         let thread = self.threads.get(&entry.message).copied();
         let owner = self.selected.other_owner();
+        let is_recent = self.selected.is_recent(entry.uid);
         self.print_response(entry.uid, |plan, fetch| {
             plan.print_implied_items(entry.uid, Some(entry), fetch);
             for item in &plan.fetch.items {
-                item::print_indexed(fetch, item, entry, thread, owner);
+                item::print_indexed(fetch, item, entry, thread, owner, is_recent);
             }
         });
     }
@@ -687,7 +689,7 @@ impl<'s> Fetcher<'s> {
                 fetch.uid(entry.uid);
             }
             if !items.contains(&FetchItem::Flags) {
-                item::print_flags(&mut fetch, &entry.flags);
+                item::print_flags(&mut fetch, &entry.flags, self.selected.is_recent(uid));
             }
             let has_mod_seq = self.plan.tell_mod_seq || items.contains(&FetchItem::ModSeq);
             if self.condstore && !has_mod_seq {
@@ -699,6 +701,7 @@ impl<'s> Fetcher<'s> {
             revision: self.revision,
             message,
             uid,
+            is_recent: self.selected.is_recent(uid),
             entry,
             thread: entry.and_then(|entry| self.threads.get(&entry.message).copied()),
             owner: self.selected.other_owner(),

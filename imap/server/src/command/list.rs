@@ -60,6 +60,8 @@ pub(crate) async fn list(session: &mut ImapSession, list: &ListCommand) -> Comma
         session.writer().verbatim().list(&entry);
         return Ok(TaggedResponse::ok("LIST completed"));
     }
+    let own = session.account()?.id;
+    let mut recent = status::look_up_recent(session, own, &list.returns.status);
     let with_subscriptions = list.select.subscribed || list.returns.subscribed;
     let (patterns, listed) = read(
         session,
@@ -83,7 +85,15 @@ pub(crate) async fn list(session: &mut ImapSession, list: &ListCommand) -> Comma
             let items = &list.returns.status;
             if !items.is_empty() && rights.contains(Rights::READ) {
                 // RFC 5819: the status follows each mailbox.
-                status::send_status(session, account, &info.name, &info.status, items).await?;
+                status::send_status(
+                    session,
+                    account,
+                    &info.name,
+                    &info.status,
+                    items,
+                    &mut recent,
+                )
+                .await?;
             }
             annotations
                 .send_for_mailbox(session, account, rights, info)

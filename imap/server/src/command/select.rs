@@ -12,7 +12,8 @@ use mailrook_types::{AccountId, Flags, MailboxName, ModSeq, Rights, Uid, UidSet}
 use crate::{
     changed_pages::ChangedMessagePages,
     command_result::{CommandError, CommandResult, TaggedResponse},
-    notify::{all_system_flags, later_uids, recent_count},
+    notify::{all_system_flags, later_uids},
+    recent::RecentMessages,
     session::{EnabledExtensions, ImapSession, SelectedMailbox},
     shared_mailboxes::{MailboxTarget, no_such_mailbox, permitted_system_flags},
 };
@@ -49,6 +50,7 @@ pub(crate) async fn run(session: &mut ImapSession, select: &SelectCommand) -> Co
     let target = session.resolve_target(&select.mailbox).await?;
     let account = target.owner;
     let store = Arc::clone(&session.context.store);
+    let recent = session.look_up_recent(account);
     // Open the watch before reading the UIDs, so that no change is missed.
     let watch = store.watch_account(account).await?;
     let found = session.find_mailbox_in(account, &target.name).await?;
@@ -62,7 +64,7 @@ pub(crate) async fn run(session: &mut ImapSession, select: &SelectCommand) -> Co
     };
     let mut sequence_map = sequence_map.ok_or_else(no_such_mailbox)?;
     sequence_map.remove(&sequence_map.intersection(&later_uids(&status)));
-    let selected = SelectedMailbox {
+    let mut selected = SelectedMailbox {
         account,
         id: status.id,
         name: target.internal_name()?,
@@ -82,11 +84,15 @@ pub(crate) async fn run(session: &mut ImapSession, select: &SelectCommand) -> Co
         seen_write: None,
         has_unreported_changes: false,
         announced: None,
+        recent: RecentMessages::default(),
         known_keywords: status.keywords.clone(),
         saved_search: UidSet::new(),
         fetch_pipeline: None,
         watch: Some(watch),
     };
+    if let Some(recent) = recent {
+        selected.open_recent(&*store, recent, &status).await?;
+    }
     send_mailbox_state(session, &selected, &status, select.qresync.is_some());
     if let Some(known) = &select.qresync {
         let result = resynchronise(session, &*store, account, &selected, &status, known).await;
@@ -131,7 +137,7 @@ fn send_mailbox_state(
     writer.flags(all_system_flags(), keywords);
     writer.exists(selected.sequence_map.len());
     if !imap4rev2 {
-        writer.recent(recent_count(status));
+        writer.recent(selected.recent_count());
         let unseen = status
             .first_unseen
             .and_then(|uid| selected.sequence_map.sequence_number(uid));
@@ -233,7 +239,7 @@ async fn resynchronise(
                     fetch.uid(entry.uid);
                 }
                 let keywords = entry.flags.keywords.iter().map(|keyword| keyword.as_str());
-                fetch.flags(entry.flags.system, false, keywords);
+                fetch.flags(entry.flags.system, selected.is_recent(entry.uid), keywords);
                 fetch.mod_seq(entry.modseq);
                 fetch.finish();
             }

@@ -12,9 +12,9 @@ use mailrook_types::{AccountId, MailboxName, ModSeq, Rights, SystemFlags, Uid, U
 use super::select::INDEX_PAGE;
 use crate::{
     command_result::{CommandError, CommandResult, TaggedResponse},
-    notify::recent_count,
+    recent::RecentLookup,
     session::ImapSession,
-    shared_mailboxes::no_such_mailbox,
+    shared_mailboxes::{MailboxTarget, no_such_mailbox},
 };
 
 pub(crate) async fn run(
@@ -24,8 +24,11 @@ pub(crate) async fn run(
 ) -> CommandResult {
     session.account()?;
     MailboxName::parse(mailbox).map_err(|_| no_such_mailbox())?;
-    let (target, status) = session.find_target(mailbox).await?;
-    let status = status.ok_or_else(no_such_mailbox)?;
+    let target = session.resolve_target(mailbox).await?;
+    let mut recent = look_up_recent(session, target.owner, items);
+    let found = session.find_mailbox_in(target.owner, &target.name).await?;
+    let (name, status) = found.ok_or_else(no_such_mailbox)?;
+    let target = MailboxTarget { name, ..target };
     let store = Arc::clone(&session.context.store);
     target.require_rights(&*store, Rights::READ).await?;
     send_status(
@@ -34,19 +37,35 @@ pub(crate) async fn run(
         &target.internal_name()?,
         &status,
         items,
+        &mut recent,
     )
     .await?;
     Ok(TaggedResponse::ok("STATUS completed"))
 }
 
-/// Writes a STATUS response.
+/// Starts the read for the item RECENT, if it is requested.
+pub(super) fn look_up_recent(
+    session: &ImapSession,
+    account: AccountId,
+    items: &[StatusItem],
+) -> Option<RecentLookup> {
+    items
+        .contains(&StatusItem::Recent)
+        .then(|| session.look_up_recent(account))?
+}
+
+/// Writes a STATUS response. `recent` is reused for the mailboxes of one account.
 pub(super) async fn send_status(
     session: &mut ImapSession,
     account: AccountId,
     name: &MailboxName,
     status: &MailboxStatus,
     items: &[StatusItem],
+    recent: &mut Option<RecentLookup>,
 ) -> Result<(), CommandError> {
+    if recent.as_ref().is_none_or(|of| of.account != account) {
+        *recent = look_up_recent(session, account, items);
+    }
     if items.contains(&StatusItem::HighestModSeq) {
         session.enable_condstore();
         if let Some(selected) = &mut session.selected
@@ -60,7 +79,10 @@ pub(super) async fn send_status(
     for item in items {
         values.push(match item {
             StatusItem::Messages => StatusValue::Messages(saturating_u32(status.messages)),
-            StatusItem::Recent => StatusValue::Recent(recent_count(status)),
+            StatusItem::Recent => StatusValue::Recent(match recent.as_mut() {
+                Some(lookup) => Box::pin(session.count_recent(lookup, status)).await?,
+                None => 0,
+            }),
             StatusItem::UidNext => StatusValue::UidNext(status.uid_next.get()),
             StatusItem::UidValidity => StatusValue::UidValidity(status.uid_validity.get()),
             StatusItem::Unseen => StatusValue::Unseen(saturating_u32(status.unseen)),

@@ -422,7 +422,7 @@ async fn send_fetch_responses(
         }
         if has_flags {
             let keywords = entry.flags.keywords.iter().map(|keyword| keyword.as_str());
-            fetch.flags(entry.flags.system, false, keywords);
+            fetch.flags(entry.flags.system, selected.is_recent(entry.uid), keywords);
         }
         fetch.finish();
     }

@@ -4,7 +4,7 @@ use super::rig::Rig;
 
 #[tokio::test]
 async fn appends_and_reads_back() {
-    let rig = Rig::new().await;
+    let rig = Rig::new().await.with_recent();
     rig.selected()
         .await
         .play(
@@ -17,7 +17,7 @@ async fn appends_and_reads_back() {
                S: * 1 RECENT
                S: a1 OK [APPENDUID ... 1] ...
                C: a2 FETCH 1 (FLAGS INTERNALDATE RFC822.SIZE UID BODY.PEEK[])
-               S: * 1 FETCH (FLAGS (\Flagged $Work) INTERNALDATE "17-Jul-1996 09:44:25 +0000" RFC822.SIZE 20 UID 1 BODY[] {20}
+               S: * 1 FETCH (FLAGS (\Flagged \Recent $Work) INTERNALDATE "17-Jul-1996 09:44:25 +0000" RFC822.SIZE 20 UID 1 BODY[] {20}
                S: Subject: x
                S: 
                S: body

@@ -4,7 +4,7 @@ use super::rig::{Rig, play};
 
 #[tokio::test]
 async fn a_draft_is_saved_again() {
-    let rig = Rig::new().await;
+    let rig = Rig::new().await.with_recent();
     rig.add_numbered(2).await;
     let (mut one, mut other) = (rig.selected().await, rig.selected().await);
     play(
@@ -21,7 +21,7 @@ async fn a_draft_is_saved_again() {
           C2: b1 NOOP
           S2: * 1 EXPUNGE
           S2: * 2 EXISTS
-          S2: * 1 RECENT
+          S2: * 0 RECENT
           S2: b1 OK ...
           C1: a2 ENABLE CONDSTORE
           S1~ a2 OK ...

@@ -177,6 +177,12 @@ impl Rig {
         }
     }
 
+    /// Enables `\Recent`.
+    pub(crate) fn with_recent(self) -> Rig {
+        self.context.enable_recent(Arc::new(self.twin.clone()));
+        self
+    }
+
     /// Registry of the sessions.
     pub(crate) fn registry(&self) -> &Arc<SessionRegistry> {
         &self.registry

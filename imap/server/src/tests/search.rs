@@ -129,9 +129,9 @@ async fn by_index_and_dates() {
         ("SEARCH KEYWORD $junk", "1"),
         ("SEARCH UNKEYWORD $Junk", "2 3"),
         ("SEARCH FLAGGED UNSEEN", "2"),
-        ("SEARCH RECENT", "2 3"),
-        ("SEARCH NEW", "2 3"),
-        ("SEARCH OLD", "1"),
+        ("SEARCH NOT RECENT", "1 2 3"),
+        ("SEARCH OR NEW SEEN", "1"),
+        ("SEARCH OLD", "1 2 3"),
         ("SEARCH SENTON 1-Jan-2020", "1"),
         ("SEARCH SENTBEFORE 2-Jan-2020", "1"),
         ("SEARCH SENTSINCE 2-Jan-2020", "2"),
@@ -436,7 +436,7 @@ async fn many_messages_over_pages() {
              C: a2 SEARCH SUBJECT 299
              S: * SEARCH 299
              S: a2 OK ...
-             C: a3 SEARCH RETURN (COUNT) RECENT UNSEEN
+             C: a3 SEARCH RETURN (COUNT) OLD UNSEEN
              S: * ESEARCH (TAG \"a3\") COUNT 300
              S: a3 OK ...
              C: a4 SEARCH RETURN (MIN SAVE) BODY \"body 2\" NOT 1:100
@@ -476,7 +476,7 @@ fn any_key() -> impl Strategy<Value = (String, [bool; 3])> {
         ("2:3", [false, true, true]),
         ("UID 1", [true, false, false]),
         ("ALL", [true, true, true]),
-        ("NEW", [true, true, true]),
+        ("NEW", [false, false, false]),
     ];
     let leaf = prop::sample::select(leaves.to_vec()).prop_map(|(key, says)| (key.to_owned(), says));
     leaf.prop_recursive(4, 12, 3, |key| {

@@ -4,7 +4,7 @@ use super::rig::Rig;
 
 #[tokio::test]
 async fn names_and_headers_are_utf8_where_the_client_takes_them() {
-    let rig = Rig::new().await;
+    let rig = Rig::new().await.with_recent();
     rig.selected()
         .await
         .play(

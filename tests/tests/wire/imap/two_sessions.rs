@@ -190,3 +190,28 @@ fn a_read_only_session_sees_changes() {
          S: a1 OK ...",
         );
 }
+
+#[test]
+fn mail_is_recent_only_in_the_first_session_that_selects_it() {
+    let mut script = with_mail(2);
+    script
+        .play(
+            "C: a1 STATUS INBOX (RECENT)
+             S* * STATUS INBOX (RECENT 2)
+             S: a1 OK ...
+             C: a2 EXAMINE INBOX
+             S* * 2 RECENT
+             S: a2 OK ...
+             C: a3 SELECT INBOX
+             S* * 2 RECENT
+             S: a3 OK ...
+             C: a4 STORE 1 +FLAGS (\\Seen)
+             S* * 1 FETCH (~FLAGS (~\\Seen \\Recent) ...)
+             S: a4 OK ...
+             C: a5 SEARCH NEW
+             S* * SEARCH 2
+             S: a5 OK ...",
+        )
+        .play(SECOND)
+        .play("C2: b1 SEARCH OLD\nS2* * SEARCH 1 2\nS2: b1 OK ...");
+}

@@ -27,9 +27,10 @@ pub(super) fn print_indexed(
     entry: &MessageIndexEntry,
     thread: Option<ThreadId>,
     owner: Option<AccountId>,
+    is_recent: bool,
 ) {
     match item {
-        FetchItem::Flags => print_flags(fetch, &entry.flags),
+        FetchItem::Flags => print_flags(fetch, &entry.flags, is_recent),
         FetchItem::Uid => fetch.uid(entry.uid),
         FetchItem::ModSeq => fetch.mod_seq(entry.modseq),
         FetchItem::InternalDate => fetch.internal_date(entry.internal_date),
@@ -46,9 +47,9 @@ pub(super) fn print_indexed(
 
 /// `FLAGS (…)`
 #[inline]
-pub(super) fn print_flags(fetch: &mut FetchResponseWriter<'_>, flags: &Flags) {
+pub(super) fn print_flags(fetch: &mut FetchResponseWriter<'_>, flags: &Flags, is_recent: bool) {
     let keywords = flags.keywords.iter().map(|keyword| keyword.as_str());
-    fetch.flags(flags.system, false, keywords);
+    fetch.flags(flags.system, is_recent, keywords);
 }
 
 /// Writes a message's FETCH items. Literals are streamed as they are read.
@@ -57,6 +58,7 @@ pub(super) struct ItemPrinter<'p> {
     pub(super) revision: ImapRevision,
     pub(super) message: FetchedMessage<'p>,
     pub(super) uid: Uid,
+    pub(super) is_recent: bool,
     /// Index entry; `None` if no item needs it.
     pub(super) entry: Option<&'p MessageIndexEntry>,
     pub(super) thread: Option<ThreadId>,
@@ -110,7 +112,14 @@ impl ItemPrinter<'_> {
             FetchItem::Preview { lazy } => self.preview(*lazy).await?,
             indexed => {
                 if let Some(entry) = self.entry {
-                    print_indexed(&mut self.fetch, indexed, entry, self.thread, self.owner);
+                    print_indexed(
+                        &mut self.fetch,
+                        indexed,
+                        entry,
+                        self.thread,
+                        self.owner,
+                        self.is_recent,
+                    );
                 }
             }
         }

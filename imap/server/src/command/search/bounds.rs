@@ -193,9 +193,6 @@ fn flag_of(key: &SearchKey) -> Option<(SystemFlags, bool)> {
     match key {
         SearchKey::Flag(flag) => Some((*flag, true)),
         SearchKey::NotFlag(flag) => Some((*flag, false)),
-        // Unseen messages count as recent, see `notify::recent_count`.
-        SearchKey::Recent | SearchKey::New => Some((SystemFlags::SEEN, false)),
-        SearchKey::Old => Some((SystemFlags::SEEN, true)),
         SearchKey::Not(key) => flag_of(key).map(|(flag, is_set)| (flag, !is_set)),
         _ => None,
     }

@@ -30,6 +30,8 @@ pub(super) struct SearchProgram {
     flags: Vec<(usize, TestResult)>,
     /// Saved search result, for `$` in the search.
     saved: UidSet,
+    /// Recent messages of the session.
+    recent: UidSet,
 }
 
 enum SearchNode {
@@ -54,6 +56,7 @@ pub(super) enum IndexTest {
     Uids(UidSet),
     Numbers(UidSet),
     Saved,
+    Recent,
     Flag(SystemFlags),
     Keyword(Keyword),
     Received(DayTest),
@@ -111,6 +114,11 @@ impl SearchProgram {
                     bounds.add_uids(selected.resolve_existing(set, by_uid));
                     restrictions += 1;
                 }
+                SearchKey::Recent | SearchKey::New if restrictions < RESTRICTIONS_MAX => {
+                    bounds.add_uids(selected.sequence_map.intersection(&selected.recent.uids));
+                    restrictions += 1;
+                    nodes.push(compiler.node(key));
+                }
                 other => {
                     let test = compiler.tests.len();
                     nodes.push(compiler.node(other));
@@ -126,6 +134,7 @@ impl SearchProgram {
             tests: compiler.tests,
             flags,
             saved: selected.saved_search.clone(),
+            recent: selected.recent.uids.clone(),
         };
         (bounds, program)
     }
@@ -163,7 +172,7 @@ impl SearchProgram {
     ) {
         for (test, result) in self.tests.iter().zip(results) {
             if let SearchTest::Index(test) = test {
-                *result = test.holds(entry, number, &self.saved).into();
+                *result = test.holds(entry, number, self).into();
             }
         }
     }
@@ -200,13 +209,14 @@ impl ScanQuery for SearchProgram {
 }
 
 impl IndexTest {
-    fn holds(&self, entry: &MessageIndexEntry, number: u32, saved: &UidSet) -> bool {
+    fn holds(&self, entry: &MessageIndexEntry, number: u32, program: &SearchProgram) -> bool {
         match self {
             IndexTest::Uids(uids) => uids.contains(entry.uid),
             IndexTest::Numbers(numbers) => {
                 mailrook_types::Uid::new(number).is_some_and(|number| numbers.contains(number))
             }
-            IndexTest::Saved => saved.contains(entry.uid),
+            IndexTest::Saved => program.saved.contains(entry.uid),
+            IndexTest::Recent => program.recent.contains(entry.uid),
             IndexTest::Flag(flag) => entry.flags.system.contains(*flag),
             IndexTest::Keyword(keyword) => entry.flags.keywords.contains(keyword),
             IndexTest::Received(test) => test.holds(entry.internal_date.as_secs().div_euclid(DAY)),
@@ -305,9 +315,12 @@ impl Compiler<'_> {
     fn node(&mut self, key: &SearchKey) -> SearchNode {
         match key {
             SearchKey::All => SearchNode::Constant(true),
-            // Unseen messages count as recent, see `notify::recent_count`.
-            SearchKey::Recent | SearchKey::New => self.node(&SearchKey::NotFlag(SystemFlags::SEEN)),
-            SearchKey::Old => self.node(&SearchKey::Flag(SystemFlags::SEEN)),
+            SearchKey::Recent => self.index(IndexTest::Recent),
+            SearchKey::Old => SearchNode::Not(Box::new(self.index(IndexTest::Recent))),
+            SearchKey::New => SearchNode::All(vec![
+                self.index(IndexTest::Recent),
+                self.node(&SearchKey::NotFlag(SystemFlags::SEEN)),
+            ]),
             // Ids of existing threads have already been replaced with their email ids.
             SearchKey::ThreadId(_) => SearchNode::Constant(false),
             SearchKey::And(keys) => {

@@ -72,6 +72,11 @@ impl FrontEnd {
         front
     }
 
+    /// Enables `\Recent` for later selections.
+    pub fn enable_recent(&self) {
+        self.context.enable_recent(Arc::new(self.store.clone()));
+    }
+
     async fn with_directory(
         cluster: Arc<Cluster>,
         directory: Arc<dyn AccountDirectory>,

@@ -17,6 +17,9 @@ const LEVEL: u32 = Feature::FollowerQueries.level();
 #[tokio::test(start_paused = true)]
 async fn follower_takes_one_round_trip_to_read_and_two_to_write() {
     let (front, mut imap) = session_at_level(LEVEL).await;
+    front.enable_recent();
+    // The first lookup finds the table's leader.
+    imap.command("STATUS INBOX (RECENT)").await;
     // With a gap, SELECT must read the UIDs.
     imap.command("MOVE 10 Trash").await;
     imap.command("ENABLE QRESYNC").await;
