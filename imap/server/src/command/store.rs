@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use mailrook_bayes::{UserMailAction, is_junk_keyword};
 use mailrook_imap_proto::{
-    command::{SequenceSet, StoreCommand},
+    command::{SequenceBound, SequenceSet, StoreCommand},
     response::ImapResponseCode,
     writer::ImapResponseWriter,
 };
@@ -170,8 +170,19 @@ pub(super) fn names_one_message(set: &SequenceSet) -> bool {
     matches!(set, SequenceSet::Ranges(ranges) if matches!(ranges[..], [one] if one.start == one.end))
 }
 
-/// True if a command would fail, or do nothing, with the messages that the session has announced.
+/// True if the set has a number beyond the announced messages, or matches none of them.
 fn names_unknown_messages(selected: &SelectedMailbox, store: &StoreCommand) -> bool {
+    let is_new = |bound: SequenceBound| match bound {
+        SequenceBound::Number(uid) => store.by_uid && uid.get() >= selected.uid_next.get(),
+        SequenceBound::Largest => false,
+    };
+    if let SequenceSet::Ranges(ranges) = &store.set
+        && ranges
+            .iter()
+            .any(|range| is_new(range.start) || is_new(range.end))
+    {
+        return true;
+    }
     let uids = selected.resolve(&store.set, store.by_uid);
     uids.unwrap_or_default().is_empty()
 }

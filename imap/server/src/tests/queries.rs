@@ -72,6 +72,24 @@ async fn a_silent_store_does_not_hide_another_sessions_change() {
 }
 
 #[tokio::test]
+async fn a_silent_store_changes_an_unannounced_message_only_by_its_number() {
+    for (set, deleted) in [("3", "3"), ("1,3", "1 3"), ("3:*", "3"), ("1:*", "1 2")] {
+        let rig = Rig::new().await;
+        rig.add_numbered(2).await;
+        let mut client = rig.selected().await;
+        rig.add_numbered(1).await;
+        let script = format!(
+            "C: s1 UID STORE {set} +FLAGS.SILENT (\\Deleted)
+             S~ s1 OK ...
+             C: s2 UID SEARCH DELETED
+             S: * SEARCH {deleted}
+             S: s2 OK ..."
+        );
+        client.play(&script).await;
+    }
+}
+
+#[tokio::test]
 async fn select_reads_uids_only_if_it_does_not_know_them() {
     let rig = Rig::new().await;
     rig.add_numbered(4).await;

@@ -75,7 +75,10 @@ fn same_answer(
         )))
     };
     let without_news = |lines: &[&Vec<u8>]| {
-        let lines = lines.iter().filter(|line| !is_news(line));
+        // A lower HIGHESTMODSEQ takes the place of news that must wait (RFC 7162 §3.2).
+        let lines = lines
+            .iter()
+            .filter(|line| !is_news(line) && !line.starts_with(b"* OK [HIGHESTMODSEQ"));
         lines.map(|line| line.to_vec()).collect::<Vec<_>>()
     };
     let is_same = match action {

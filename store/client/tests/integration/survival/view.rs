@@ -179,7 +179,7 @@ pub fn is_news(line: &[u8]) -> bool {
     let words: Vec<&str> = text.splitn(4, ' ').collect();
     match words.as_slice() {
         ["*", _, "EXISTS" | "EXPUNGE" | "RECENT"] => true,
-        ["*", "FLAGS", ..] | ["*", "OK", "[INPROGRESS" | "[HIGHESTMODSEQ", _] => true,
+        ["*", "FLAGS", ..] | ["*", "OK", "[INPROGRESS", _] => true,
         ["*", "VANISHED", set, ..] => *set != "(EARLIER)",
         ["*", _, "FETCH", _] => {
             let items = fetch_items(line);
