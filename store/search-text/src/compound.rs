@@ -26,12 +26,18 @@ const SUFFIXES: &[&str] = &[
 
 /// Prefixes, which are not parts.
 const PREFIXES: &[&str] = &[
-    "com", "con", "dis", "inter", "mis", "non", "per", "pre", "pro", "sub", "sup", "trans", "ver",
+    "com", "con", "dis", "inter", "mis", "non", "per", "pre", "pro", "sub", "sup", "trans",
+    "under", "ver",
 ];
 
-/// True if parts are searched in a folded word.
+/// True if a folded word is long enough to be a compound, whatever its suffix.
+pub(crate) fn is_long_word(word: &str) -> bool {
+    word.len() >= COMPOUND_LEN_MIN && !word.contains(char::is_numeric)
+}
+
+/// True if parts are searched in a folded word, in a text of any language.
 pub(crate) fn may_be_compound(word: &str) -> bool {
-    if word.len() < COMPOUND_LEN_MIN || word.contains(char::is_numeric) {
+    if !is_long_word(word) {
         return false;
     }
     let singular = word.strip_suffix('s').unwrap_or(word);
@@ -57,9 +63,11 @@ pub(crate) fn has_part(compound: &str, part: &WordForms, language: Language) -> 
         match rest.strip_prefix(&part.word) {
             // A short word occurs in the middle of English words by chance.
             Some(after) if len(after) >= NEIGHBOUR_LEN_MIN => {
-                at == 0 || !is_short() || language != Language::default()
+                at == 0 || !is_short() || language.has_compounds()
             }
             None if is_short() => false,
+            // So does another form of a word: `ending` is not a part of "recommends".
+            None if !language.has_compounds() && !part.word.starts_with(rest) => false,
             _ => len(rest) >= PART_LEN_MIN && part.contains(rest, language),
         }
     };

@@ -1,19 +1,16 @@
 //! Decides whether two folded words are forms of one word.
 //!
 //! The language of a query is unknown, and trying every stemmer would equate "car" with "care". A
-//! stemmer therefore applies only to texts in its language or script. English forms and regular
-//! plurals are found everywhere, because a subject is too short to reveal its language.
+//! stemmer therefore applies only to texts in its language or script. English forms and common
+//! inflections are found everywhere, because a subject is too short to reveal its language.
 
 use rust_stemmers::{Algorithm, Stemmer};
 use unicode_normalization::UnicodeNormalization;
 
-use crate::{folding::fold, language::Language};
+use crate::{folding::fold, inflection::Inflection, language::Language};
 
 /// Minimum letters of a word that has forms, and of a stem.
 const WORD_LEN_MIN: usize = 3;
-
-/// Minimum letters before one of the [`NOUN_ENDINGS`]. With four, `quote` would find "quota".
-const NOUN_STEM_LEN_MIN: usize = 5;
 
 /// Endings in which English forms differ. Snowball alone also equates "organ" and "organization".
 const ENGLISH_ENDINGS: &[&str] = &[
@@ -21,19 +18,14 @@ const ENGLISH_ENDINGS: &[&str] = &[
     "ation", "ations", "ment", "ments", "al", "als",
 ];
 
-/// Sets of endings of one noun: Germanic, Romance and Slavic.
-const NOUN_ENDINGS: &[&[&str]] = &[
-    &["", "e", "en", "es", "s"],
-    &["er", "ern"],
-    &["ur", "ren"],
-    &["a", "an", "or", "orna"],
-    &["a", "e"],
-    &["o", "i"],
-    &["ne", "ni"],
-    &["l", "il", "ux"],
-    &["u", "ux"],
-    &["ao", "oes"],
-    &["a", "y", "u", "ami", "ach"],
+/// Words with such an ending that do not mean what their base does.
+const FALSE_DERIVATIVES: &[&str] = &[
+    "apartment",
+    "department",
+    "evening",
+    "internal",
+    "locale",
+    "personal",
 ];
 
 /// Folded endings, and the spelling in which a stemmer recognises them.
@@ -61,6 +53,7 @@ pub(crate) struct WordForms {
     pub(crate) root: String,
     proclitics: &'static [&'static str],
     english_stem: String,
+    inflections: Vec<Inflection>,
     /// Other stems, each with the language of the texts to which it is restricted.
     stems: Vec<(Option<Language>, Algorithm, String)>,
 }
@@ -95,20 +88,17 @@ impl WordForms {
         let english_stem = stem(Algorithm::English, word);
         // The last letter of a stem may vary: "policy", "policies".
         let stable_len = |stem: &str| common_prefix(word, stem).chars().count().saturating_sub(1);
-        let noun_stems = NOUN_ENDINGS
-            .iter()
-            .copied()
-            .flatten()
-            .filter_map(|ending| word.strip_suffix(ending));
+        let inflections = Inflection::all(word);
         let root_len = (stems.iter())
             .map(|(_, _, stem)| stable_len(stem).max(WORD_LEN_MIN))
-            .chain(noun_stems.map(|stem| stem.len().max(NOUN_STEM_LEN_MIN)))
+            .chain(inflections.iter().map(|one| one.base.chars().count()))
             .fold(stable_len(&english_stem).max(WORD_LEN_MIN - 1), usize::min);
         Some(WordForms {
             word: word.to_owned(),
             root: word.chars().take(root_len).collect(),
             proclitics,
             english_stem,
+            inflections,
             stems,
         })
     }
@@ -130,17 +120,9 @@ impl WordForms {
             other.starts_with(&self.root)
                 && has_forms(other)
                 && (other == self.word
-                    || self.has_noun_form(other)
+                    || (self.inflections.iter()).any(|one| one.contains(other, language))
                     || self.has_english_form(other)
                     || self.shares_stem(other, language))
-        })
-    }
-
-    fn has_noun_form(&self, other: &str) -> bool {
-        self.differs_in(other, NOUN_STEM_LEN_MIN, |_, ours, theirs| {
-            NOUN_ENDINGS
-                .iter()
-                .any(|set| set.contains(&ours) && set.contains(&theirs))
         })
     }
 
@@ -151,22 +133,15 @@ impl WordForms {
             ENGLISH_ENDINGS.contains(&ending)
                 || undoubled.is_some_and(|rest| ENGLISH_ENDINGS.contains(&rest))
         };
-        self.differs_in(other, self.root.len(), |base, ours, theirs| {
-            is_ending(base, ours) && is_ending(base, theirs)
-        }) && stem(Algorithm::English, other) == self.english_stem
-    }
-
-    /// True if both words split into a common base and endings that `accepts`.
-    fn differs_in(
-        &self,
-        other: &str,
-        base_len_min: usize,
-        accepts: impl Fn(&str, &str, &str) -> bool,
-    ) -> bool {
         let common = common_prefix(&self.word, other);
         common.is_ascii()
-            && (base_len_min..=common.len())
-                .any(|at| accepts(&other[..at], &self.word[at..], &other[at..]))
+            && FALSE_DERIVATIVES
+                .iter()
+                .all(|word| self.word.starts_with(word) == other.starts_with(word))
+            && (self.root.len()..=common.len()).any(|at| {
+                is_ending(&other[..at], &self.word[at..]) && is_ending(&other[..at], &other[at..])
+            })
+            && stem(Algorithm::English, other) == self.english_stem
     }
 
     fn shares_stem(&self, other: &str, language: Language) -> bool {
@@ -186,6 +161,13 @@ fn has_forms(word: &str) -> bool {
 }
 
 fn stem(algorithm: Algorithm, word: &str) -> String {
+    // Snowball keeps the plural of an abbreviation without vowels: "PDFs".
+    let is_abbreviation =
+        |word: &&str| word.len() >= WORD_LEN_MIN && !word.contains(['a', 'e', 'i', 'o', 'u', 'y']);
+    let word = word
+        .strip_suffix('s')
+        .filter(is_abbreviation)
+        .unwrap_or(word);
     let accented = (ACCENTED_ENDINGS.iter())
         .filter(|(only, _, _)| *only == algorithm)
         .find_map(|(_, folded, accented)| {

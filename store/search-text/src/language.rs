@@ -93,11 +93,26 @@ static FREQUENT_WORDS: LazyLock<HashMap<&str, Vec<usize>>> = LazyLock::new(|| {
     languages
 });
 
-/// Number of a language. The default is English, which also stands for an unknown language.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// Number of a language.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Language(pub(crate) u8);
 
 impl Language {
+    pub(crate) const ENGLISH: Language = Language(0);
+    pub(crate) const UNKNOWN: Language = Language(LANGUAGES.len() as u8);
+
+    /// True if the language writes its compounds as one word.
+    pub(crate) fn has_compounds(self) -> bool {
+        use Algorithm::{Danish, Dutch, Finnish, German, Hungarian, Norwegian, Swedish};
+        matches!(
+            LANGUAGES.get(usize::from(self.0)),
+            Some((
+                Danish | Dutch | Finnish | German | Hungarian | Norwegian | Swedish,
+                ..
+            ))
+        )
+    }
+
     pub(crate) fn detect(text: &str) -> Language {
         let text = text.trim_start();
         let sample = text[..text.floor_char_boundary(SAMPLE_BYTES)].to_lowercase();
@@ -116,8 +131,9 @@ impl Language {
             .iter()
             .enumerate()
             .rev()
+            .filter(|(_, score)| **score > 0)
             .max_by_key(|(_, score)| **score);
-        Language(best.map_or(0, |(language, _)| language as u8))
+        best.map_or(Language::UNKNOWN, |(language, _)| Language(language as u8))
     }
 
     /// Returns the stemmers of the languages other than English.

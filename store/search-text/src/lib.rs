@@ -15,6 +15,7 @@ mod compound;
 mod field;
 mod folding;
 mod forms;
+mod inflection;
 mod keyword;
 mod language;
 mod matcher;

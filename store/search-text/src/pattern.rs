@@ -6,6 +6,7 @@ use crate::{
     Fields,
     compound::{PART_LEN_MIN, has_part},
     forms::WordForms,
+    inflection::irregular_forms,
     term::{Term, TermKind, shorten, word_kind},
 };
 
@@ -73,6 +74,9 @@ impl TermPattern {
         let mut rules = Vec::from(
             [word_kind(word), TermKind::Variant].map(|kind| (kind, Rule::exact(kind, word))),
         );
+        for form in irregular_forms(word) {
+            rules.push((word_kind(form), Rule::Exact(form.to_owned())));
+        }
         if let Some(forms) = WordForms::new(word) {
             let may_be_part = word.chars().count() >= PART_LEN_MIN;
             rules.extend(WORD_KINDS.map(|kind| match kind {

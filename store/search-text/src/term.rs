@@ -8,7 +8,7 @@ use std::{borrow::Cow, collections::VecDeque, ops::Range};
 use crate::{
     Field, Fields, Passage,
     address::{address_range, fold_address},
-    compound::may_be_compound,
+    compound::{is_long_word, may_be_compound},
     folding::fold,
     language::Language,
     token::{Gap, Token, for_each_token},
@@ -87,7 +87,7 @@ pub(crate) fn for_each_term(passage: &Passage, each: &mut dyn FnMut(&[u8], Range
     let language = if is_prose {
         Language::detect(text)
     } else {
-        Language::default()
+        Language::ENGLISH
     };
     let mut encoded = Vec::new();
     let sink: &mut TermSink<'_> = &mut |kind, text, range| {
@@ -105,7 +105,7 @@ pub(crate) fn for_each_term(passage: &Passage, each: &mut dyn FnMut(&[u8], Range
             chain.restart(token);
         }
         if !token.is_unspaced {
-            emit_word(text, token, sink);
+            emit_word(text, token, language, sink);
         }
     });
     chain.emit(sink);
@@ -166,9 +166,13 @@ pub(crate) fn is_digit(c: char) -> bool {
     c.is_ascii_digit()
 }
 
-fn emit_word(text: &str, token: &Token, sink: &mut TermSink<'_>) {
+fn emit_word(text: &str, token: &Token, language: Language, sink: &mut TermSink<'_>) {
     let word = token.text.as_str();
     sink(word_kind(word), word, token.range.clone());
+    // "Kundenportal" ends like an English adjective.
+    if language.has_compounds() && is_long_word(word) && !may_be_compound(word) {
+        sink(TermKind::Compound, word, token.range.clone());
+    }
     if let Some(signs) = name_suffix(text, token) {
         sink(
             TermKind::Symbol,

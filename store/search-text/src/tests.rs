@@ -88,6 +88,35 @@ fn a_word_finds_its_forms() {
     );
 }
 
+/// Checks pairs of the form `one/other`, each word being the whole text in turn.
+fn check_pairs(pairs: &str, relation: char) {
+    let pairs = pairs
+        .split_whitespace()
+        .map(|pair| pair.split_once('/').unwrap());
+    let cases: Vec<String> = pairs
+        .map(|(a, b)| format!("{a}{relation}{b}|{b}{relation}{a}"))
+        .collect();
+    check(&cases.join("|"));
+}
+
+#[test]
+fn forms_are_found_in_a_text_of_one_word() {
+    check_pairs("run/running policy/policies pay/paid pay/payments child/children add/added PDF/PDFs API/APIs tax/taxes
+        use/using status/statuses cancel/cancelled ship/shipped deliver/delivered approve/approval agree/agreed
+        Rechnung/Rechnungen Kunde/Kunden Frage/Fragen Konto/Konten Ergebnis/Ergebnisse bezahlen/bezahlt Kind/Kinder
+        Buch/Bücher Termin/Termine Regel/Regeln boek/boeken afspraak/afspraken faktura/fakturor möte/möten
+        facture/factures journal/journaux bureau/bureaux envoyer/envoyée réunion/réunions reunión/reuniones
+        país/países vez/veces pagar/pagado pedido/pedidos libro/libri cliente/clienti ordine/ordini riunione/riunioni
+        reunião/reuniões viagem/viagens factură/facturi umowa/umowy spotkanie/spotkania faktura/faktury
+        lasku/laskut kokous/kokoukset számla/számlák fatura/faturalar toplantı/toplantılar
+        счёт/счета счёт/счетов отчёт/отчёты визит/визиты журнал/журналы встреча/встречи письмо/письма заявка/заявок
+        рахунок/рахунки τιμολόγιο/τιμολόγια חשבונית/חשבוניות מסמך/מסמכים اجتماع/اجتماعات किताब/किताबें", '=');
+    check_pairs("list/listen plan/planes plan/plant plan/planet car/card car/cares bill/billion cat/category art/party
+        mark/market custom/customer policy/police general/generate local/locale Maria/Mario Paul/Paula
+        not/note win/wine run/rune miss/mission pass/passion sign/signal person/personal intern/internal intern/internet
+        depart/department apart/apartment state/statement account/accountant employer/employee стол/столица", '!');
+}
+
 #[test]
 fn similar_words_are_not_forms() {
     check(
@@ -110,6 +139,8 @@ fn only_long_compounds_match_by_their_parts() {
     check(
         "rechnung = Stromrechnung | rechnungen = Gasrechnung | rechnung = Rechnungsnummer | haus = Krankenhaus
         | versicherung = Krankenversicherungsbeitrag | schiff = Donaudampfschifffahrt | verzekering = zorgverzekering
+        | portal = im Kundenportal | reise = das Reisedokument | vertrag = Mietverträge | steuer = Steuererklärung
+        | ending ! recommends | operation ! developers | stand ! understand
         | vat ! private reservation | table ! printable comfortable | format ! information | part ! department
         | port ! opportunities transportation | sign ! assignment | rate ! concentrating | ship ! membership",
     );
