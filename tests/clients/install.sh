@@ -12,7 +12,7 @@ fi
 if ! "$dir/venv/bin/python" -c 'import jmapc' 2>/dev/null; then
     "$dir/venv/bin/pip" install --quiet 'jmapc==0.4.0'
 fi
-if [ ! -x "$dir/venv/bin/schemathesis" ]; then
+if [ -n "${MAILROOK_LONG:-}" ] && [ ! -x "$dir/venv/bin/schemathesis" ]; then
     "$dir/venv/bin/pip" install --quiet 'schemathesis==4.32.5'
 fi
 if [ ! -x "$dir/venv/bin/openapi-python-client" ]; then

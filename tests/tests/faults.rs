@@ -330,7 +330,7 @@ fn without_relays_a_node_that_cannot_reach_a_leader_is_not_ready() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn leader_with_a_slow_disk_loses_leadership() {
     let mut shared = Shared::get();
     under_load(shared.cluster(), |cluster| {
@@ -346,7 +346,7 @@ fn leader_with_a_slow_disk_loses_leadership() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn cluster_survives_a_one_day_clock_jump_on_the_leader() {
     strikes_the_leader(
         |leader| Fault::Clock(leader, 86_400),
@@ -533,7 +533,7 @@ fn until(done: impl FnMut() -> bool) {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn catch_up_progress_of_a_new_replica_shows_in_every_status() {
     let mut cluster = Cluster::start(ClusterOptions {
         nodes: 1,

@@ -368,7 +368,7 @@ fn until_copies_are_equal(asked: &Node) {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn damaged_node_data_is_quarantined_and_rebuilt_from_other_replicas() {
     let mut machines = Machines::new(3);
     machines.start(3);

@@ -165,7 +165,7 @@ fn restarted_dev_cluster_keeps_its_node_addresses_and_accounts() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn dev_cluster_restarts_a_killed_node() {
     let mut command = mailrook(&["dev", "--nodes", "2"]);
     let mut child = command.stdout(Stdio::piped()).spawn().unwrap();

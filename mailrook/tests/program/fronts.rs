@@ -170,7 +170,7 @@ fn node_gains_and_drops_the_store_role_without_losing_mail() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn front_end_node_holds_no_replicas_and_is_removed_immediately() {
     let dev = cluster();
     let (user, password) = user_of(&dev);

@@ -310,7 +310,7 @@ fn unblock(cluster: &Cluster, name: &str) {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn backup_failures_show_in_every_health_report() {
     let mut cluster = Cluster::start(|folder| {
         let key = mailrook_backup::Identity::generate().unwrap().recipient();
@@ -370,7 +370,7 @@ fn unwritable_word_index_shows_in_every_health_report() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn crash_loop_shows_in_every_health_report_and_keeps_leaders_away() {
     Cluster::start(|_| String::new()).break_each(&[Failure {
         subsystem: "server",
@@ -408,7 +408,7 @@ fn crash_loop_shows_in_every_health_report_and_keeps_leaders_away() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn overload_names_the_account_and_degrades_no_node() {
     let cluster = Cluster::start(|_| String::new());
     let mut imap = cluster.imap();
@@ -601,7 +601,7 @@ fn automatic_outbound_hold_shows_in_every_health_report() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn filter_and_spool_failures_show_in_every_health_report() {
     Cluster::start(|_| String::new()).break_each(&[
         Failure {

@@ -216,6 +216,7 @@ fn outbound_spike_is_held_and_per_sender_limits_and_relay_hosts_apply() {
 }
 
 #[test]
+#[ignore = "needs --long"]
 fn status_reports_a_full_quarantine_until_its_advice_is_followed() {
     let mut machines = Machines::new(1);
     machines.nodes[0].configure(&failing_dns());

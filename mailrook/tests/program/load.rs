@@ -27,6 +27,7 @@ fn keep_busy(dev: &Dev, node: usize, account: &Value) {
 }
 
 #[test]
+#[ignore = "needs --long"]
 fn rebalance_moves_busy_accounts_to_separate_shards() {
     let dev = Dev::start(&["--plaintext", "--nodes", "3"], &[]);
     let accounts = dev.info["accounts"].as_array().unwrap();

@@ -108,7 +108,7 @@ fn mount_small_disk(data_dir: &Path) {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn site_is_restored_onto_four_disks_that_are_each_too_small() {
     if env::var_os(UNSHARED).is_some() {
         return restore_onto_small_disks();

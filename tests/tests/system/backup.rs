@@ -379,7 +379,7 @@ fn backup_status(node: &Node) -> Value {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn cluster_backups_continue_after_a_node_kill_and_a_missing_backup_disk() {
     let node = Node::start_with(NodeOptions {
         nodes: 3,

@@ -30,7 +30,7 @@ fn wait_for_output(
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn hung_writes_on_the_meta_leader_reach_status_readiness_and_drain() -> io::Result<()> {
     let dir = tempfile::tempdir()?;
     let shim = Shim::build(dir.path())?;

@@ -52,7 +52,7 @@ fn acknowledged_mail_is_neither_lost_nor_duplicated_by_kill_9() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn planted_bug_that_acknowledges_before_fsync_is_detected() {
     const NODES_MAX: u64 = 5;
     let mut options = NodeOptions {

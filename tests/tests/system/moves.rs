@@ -285,7 +285,7 @@ fn idle_and_notify_report_mail_after_a_move() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn moves_are_planned_paused_shown_and_cancelled() {
     let node = cluster();
     let users: Vec<String> = (0..3).map(|n| node.account(n).user.clone()).collect();

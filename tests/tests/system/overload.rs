@@ -62,7 +62,7 @@ fn concurrent_copies_match_their_answers_and_fail_no_quiet_user() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn concurrent_large_messages_of_all_protocols_arrive_on_a_small_node() {
     let mut node = Node::start(2).unwrap();
     // The budget of a machine with 512 MiB. The SMTP senders exceed their cap, so some must wait.

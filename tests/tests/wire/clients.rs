@@ -211,7 +211,7 @@ fn sieve_connect_client_works_over_managesieve() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn javamail_and_libetpan_read_what_python_reads() {
     let work = Work::new(false);
     assert!(

@@ -44,7 +44,7 @@ fn entry(index: u64) -> ArchivedEntry {
 
 /// One server for all, as it takes seconds to start.
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn a_real_store_keeps_backups() {
     let server = SeaweedFs::start();
     let good = bucket(&server.endpoint, SeaweedFs::KEY, SeaweedFs::SECRET);

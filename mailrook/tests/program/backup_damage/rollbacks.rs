@@ -133,7 +133,7 @@ fn check_rollback(mut site: Site) {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn clone_is_reported_and_never_supersedes_the_original() {
     let mut site = Site::start();
     let folder = site.machines.data("clone");

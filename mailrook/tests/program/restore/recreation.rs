@@ -177,6 +177,7 @@ fn interrupt_each_step(node: &Node, line: &str, check: &dyn Fn()) -> usize {
 }
 
 #[test]
+#[ignore = "needs --long"]
 fn interrupted_restores_end_as_one_whole_restore_does() {
     let mut machines = Machines::new(1);
     let (back_up, from) = start(&mut machines);

@@ -164,7 +164,7 @@ fn cases() -> u32 {
     std::env::var("PROPTEST_CASES")
         .ok()
         .and_then(|text| text.parse().ok())
-        .unwrap_or(if is_long { 256 } else { 10 })
+        .unwrap_or(if is_long { 256 } else { 5 })
 }
 
 proptest! {

@@ -22,7 +22,7 @@ fn jmap_clients_read_write_and_sync_mail() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn jmap_clients_read_write_and_sync_mail_despite_node_kills() {
     nodes_die::between_all_calls(&mut read_write_and_follow_mail());
 }

@@ -16,7 +16,7 @@ const PASSWORD: &str = "First-secret-1";
 const LOCKOUT_THRESHOLD: usize = 3;
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn active_directory_guide_works_and_old_password_causes_no_lockout() {
     Samba::with(|samba| {
         let tools = samba.tools();

@@ -7,7 +7,7 @@ use mailrook_tests::ldap::{Slapd, SlapdOptions};
 use crate::ldap::site::{LOCAL, LONG, Site, people};
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn delivery_and_cached_logins_continue_while_ldap_hangs() {
     let first = Slapd::start(SlapdOptions {
         entries: &people(&["alice", "bob", "carol"]),

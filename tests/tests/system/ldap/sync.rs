@@ -49,7 +49,7 @@ fn accounts_and_groups_are_synced_from_slapd() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn mistyped_attribute_in_ldap_disabled_filter_is_reported() {
     let slapd = Slapd::start(SlapdOptions {
         entries: &people(&["bob"]),
@@ -218,7 +218,7 @@ objectclass ( 1.3.6.1.4.1.32473.2.3 NAME 'ipaUserGroup' AUXILIARY )";
 
 /// FreeIPA itself does not run here: this checks the preset and its page against its layout.
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn freeipa_guide_works_against_slapd_with_the_freeipa_layout() {
     let container = |name: &str, parent: &str| {
         format!("dn: cn={name},{parent}dc=example,dc=org\nobjectClass: nsContainer\n\n")

@@ -186,7 +186,7 @@ fn front_end_failure_at_any_delivery_step_loses_no_mail() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn shutdown_waits_for_the_final_reply_of_a_slow_remote_mx() {
     // Longer than the drain timeout and the time to store results, together.
     const REPLY_DELAY: Duration = Duration::from_secs(20);

@@ -16,6 +16,7 @@ import { expectSoon, mailOf } from "./server-state.ts";
 const program = process.env.MAILROOK_BIN;
 const skip = !program && "MAILROOK_BIN names no program";
 const isLong = Boolean(process.env.MAILROOK_LONG);
+const longOnly = { skip: skip || (!isLong && "needs --long") };
 
 let cluster: Cluster;
 let browser: Browser;
@@ -120,7 +121,7 @@ async function spendDayWithFailures(day: Omit<Day, "killNodes">): Promise<void> 
   assert.equal(cluster.kills - kills, 2 * Object.keys(TASKS).length);
 }
 
-test("thirty everyday tasks, on three nodes", { skip }, async () => {
+test("thirty everyday tasks, on three nodes", longOnly, async () => {
   const checkDay = await spendDay({ rounds: ["1"], killNodes: async () => {} });
   const { page, run } = await openPage(browser);
   const desk = new Desk(page, cluster, cluster.accounts.slice(5));
@@ -141,10 +142,10 @@ test("thirty everyday tasks, on three nodes", { skip }, async () => {
 });
 
 test("ten of them while a front end and a back end die during each", { skip }, async () => {
-  await spendDayWithFailures({ rounds: ["1", "2"] });
+  await spendDayWithFailures({ rounds: isLong ? ["1", "2"] : ["1"] });
 });
 
-test("the same in Firefox", { skip: skip || (!isLong && "needs --long") }, async (t) => {
+test("the same in Firefox", longOnly, async (t) => {
   const firefox = await launchFirefox();
   t.after(firefox.close);
   await spendDayWithFailures({ rounds: ["1"], firefox });

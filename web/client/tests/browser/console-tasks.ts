@@ -50,9 +50,13 @@ export async function consoleTasks(t: TestContext, fixture: ConsoleFixture): Pro
         assert.ok(lines.map(normalized).includes(normalized(command)), `not in the recipe: ${command}`);
     });
   }
-  for (const [name, task] of Object.entries(OTHER_TASKS)) await t.test(name, () => task(site));
+  for (const [index, [name, task]] of Object.entries(OTHER_TASKS).entries()) {
+    const skip = index > 0 && !process.env.MAILROOK_LONG && "needs --long";
+    await t.test(name, { skip }, () => task(site));
+  }
 }
 
+/** Only the first of these runs without `--long`. */
 const OTHER_TASKS: Record<string, Task> = {
   "subjects, HELO names and report fields stay text in pages and CSV": async (site) => {
     await site.send("eve@hostile.example", ALICE, { subject: HOSTILE, helo: MARKUP });

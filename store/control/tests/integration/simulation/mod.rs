@@ -40,7 +40,7 @@ use run::{
 };
 
 /// Default number of seeds: one for each size of cluster and number of shards. `test --long` raises it to 1,000.
-const SEEDS: u64 = 8;
+const SEEDS: u64 = 4;
 
 /// Number of seeds within which each injected bug must be found.
 const CAUGHT_WITHIN: u64 = 20;
@@ -248,13 +248,13 @@ fn acknowledging_before_a_quorum_is_caught() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn forgetting_the_operation_id_is_caught() {
     caught(None, Retry::UnderANewId, 4, "each_operation_once");
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn reading_without_a_barrier_is_caught() {
     let injected_fault = Some(FaultInjection::ReadWithoutBarrier);
     caught(injected_fault, Retry::Never, 1, "reads_are_linearizable");
@@ -272,7 +272,7 @@ fn forgetting_a_vote_is_caught() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn cutting_the_log_too_early_is_caught() {
     // The node's own check of its log finds it, before anything is started on it.
     caught(

@@ -20,7 +20,7 @@ fn majority_and(links: &[(usize, usize)], served: &[usize]) -> Layout {
 
 /// With a fourth node, the controller could also replace the one that it does not reach directly.
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn a_link_that_is_down_one_way_stops_no_node_and_moves_no_replica() {
     let layout = Layout {
         nodes: 4,
@@ -45,7 +45,7 @@ fn a_leader_without_a_quorum_steps_down() {
 }
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn leaders_move_to_where_all_reach_them_and_stay() {
     // With as many groups as nodes, the balancer wants a leader on each node.
     let layout = Layout {
@@ -57,7 +57,7 @@ fn leaders_move_to_where_all_reach_them_and_stay() {
 
 /// Node 4 still receives the leader's entries, and so stands for election, but its requests reach only node 3.
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn an_election_that_only_deposes_the_leader_is_soon_repeated() {
     let layout = Layout {
         cuts: vec![

@@ -9,7 +9,7 @@ use mailrook_tests::harness::{Guard, HeldPorts, mailrook_bin};
 use super::site::expect_success;
 
 #[test]
-#[ignore = "needs --system"]
+#[ignore = "needs --long"]
 fn untidy_site_gives_the_same_answers_after_each_step() {
     assert!(rustix::process::geteuid().is_root(), "[skip: needs root]");
     let (folder, ports) = (tempfile::tempdir().unwrap(), HeldPorts::take(16).unwrap());
