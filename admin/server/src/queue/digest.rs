@@ -11,7 +11,10 @@ use mailrook_store_api::{
 };
 use mailrook_types::{ShardId, Timestamp};
 
-use super::queue_info::{reason_of, sender};
+use super::{
+    postmaster::is_awaited,
+    queue_info::{reason_of, sender},
+};
 use crate::request_handler::RequestHandler;
 
 /// Number of jobs that a section describes. It counts the others.
@@ -38,18 +41,24 @@ pub(super) struct DigestSection {
 
 impl RequestHandler {
     /// Queues the digest that was `due` at that time. The queue drops another node's duplicate.
+    ///
+    /// Returns false instead while mail waits for a vacant postmaster: such mail never expires, so
+    /// digests would pile up.
     pub(super) async fn send_digest(
         &self,
         digest: &Digest,
         due: Timestamp,
         now: Timestamp,
-    ) -> Result<(), StoreError> {
+    ) -> Result<bool, StoreError> {
         let reporter = self.host.reporter();
         let hostname = &reporter.hostname;
         let Some(site) = SiteDomain::find(&*self.directory, hostname).await? else {
-            return Ok(());
+            return Ok(true);
         };
         let (to, id) = (site.postmaster(), format!("digest.{}", due.0));
+        if is_awaited(&*self.directory, &*self.queue, &to).await? {
+            return Ok(false);
+        }
         let header = format!(
             "From: Mail Delivery System <postmaster@{hostname}>\r\nTo: <{to}>\r\n\
              Subject: Held mail: {} new, {} expiring\r\nDate: {}\r\n\
@@ -78,7 +87,10 @@ impl RequestHandler {
             id.as_bytes(),
         ));
         mail.envelope.log_id = id;
-        self.queue.enqueue(mail, Some(key), None).await.map(drop)
+        self.queue
+            .enqueue(mail, Some(key), None)
+            .await
+            .map(|_| true)
     }
 }
 

@@ -182,15 +182,15 @@ impl RequestHandler {
         }
         state.is_nearly_full = used > undeliverable_bytes_max / 5 * 4;
         state.first_expiry = scan.first_expiry;
-        let mut sent = Ok(());
+        let mut sent = Ok(false);
         if is_digest_due && scan.digest.is_empty() {
             state.next_digest = now.saturating_add(DIGEST_DELAY);
         } else if is_digest_due {
             sent = self.send_digest(&scan.digest, state.next_digest, now).await;
-            if sent.is_ok() {
+            if let Ok(is_queued) = sent {
                 state.next_digest = now.saturating_add(DIGEST_INTERVAL);
-                // The holds of a missing shard are still new for the next digest.
-                if !scan.is_partial {
+                // The holds of a missing shard or a skipped digest are still new for the next one.
+                if is_queued && !scan.is_partial {
                     state.last_digest = now;
                 }
             }
@@ -198,7 +198,7 @@ impl RequestHandler {
         if stored != Some(state) {
             STATE.put(directory, Some(&state)).await?;
         }
-        self.expire_quarantine(scan, now).await.and(sent)
+        self.expire_quarantine(scan, now).await.and(sent).map(drop)
     }
 
     /// Reads the grace periods, if they matter for these jobs.

@@ -5,6 +5,7 @@ use mailrook_sender::awaits_postmaster;
 use mailrook_store_api::{
     AccountDirectory, MailQueue, StoreError,
     meta::RecipientResolution,
+    shard::limits::JOBS_LISTED_MAX,
     site_domain::{SiteDomain, SiteDomainOrigin},
 };
 use mailrook_types::{Address, Domain};
@@ -67,6 +68,37 @@ async fn awaited_postmaster(
         }
     }
     Ok(None)
+}
+
+/// True if this postmaster has no recipient, and queued mail already waits for one.
+pub(super) async fn is_awaited(
+    directory: &dyn AccountDirectory,
+    queue: &dyn MailQueue,
+    postmaster: &Address,
+) -> Result<bool, StoreError> {
+    if vacancy(directory, postmaster).await?.is_none() {
+        return Ok(false);
+    }
+    for (shard, _) in ShardQueueSummaries::of_all(queue).await.shards {
+        let mut after = None;
+        loop {
+            let domain = Some(postmaster.domain.clone());
+            let (jobs, next) = queue
+                .list_jobs(shard, after, domain, JOBS_LISTED_MAX)
+                .await?;
+            if jobs
+                .iter()
+                .any(|job| job.recipients.iter().any(awaits_postmaster))
+            {
+                return Ok(true);
+            }
+            after = next;
+            if after.is_none() {
+                break;
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// Returns the canonical address of a postmaster that has no recipient.

@@ -133,6 +133,30 @@ async fn redirect_checks_both_addresses_and_rewrites_a_remote_sender() {
 }
 
 #[tokio::test]
+async fn digests_pause_while_mail_awaits_a_vacant_postmaster() {
+    let (server, start) = (server_with_users().await, Timestamp::now());
+    done(
+        &server,
+        json!({"command": "account-remove", "address": "ann@a.test"}),
+    )
+    .await;
+    hold(&server, HoldReason::Rule, start).await;
+    let mut earlier = held_for_bob(&server, Duration::from_secs(86_400)).await;
+    earlier.jobs[0].due = None;
+    let to = &mut earlier.jobs[0].recipients[0];
+    (to.address, to.target) = (Address::parse("postmaster@a.test").unwrap(), None);
+    to.last_diagnostic = Some("it has no recipient, and needs an alias (4.3.5)".to_owned());
+    server.twin.enqueue(earlier, None, None).await.unwrap();
+    for day in 0..3 {
+        assert_eq!(review(&server, start, day).await, [1, 1, 0]);
+    }
+    let alias = json!({"command": "alias-add", "address": "postmaster@a.test",
+                       "targets": ["bob@a.test"]});
+    done(&server, alias).await;
+    assert_eq!(review(&server, start, 3).await, [1, 2, 0]);
+}
+
+#[tokio::test]
 async fn old_quarantine_expires_only_after_notice_and_unless_it_is_kept() {
     let (server, start) = (server_with_users().await, Timestamp::now());
     hold(&server, HoldReason::Rule, Timestamp(1)).await;

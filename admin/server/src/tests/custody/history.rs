@@ -271,6 +271,8 @@ pub struct History {
     pub has_small_hold_store: bool,
     pub steps: Vec<Step>,
     pub trace: BTreeSet<TraceLine>,
+    /// Addresses in the final queue that lead to a postmaster without a recipient.
+    pub vacant_postmasters: BTreeSet<String>,
 }
 
 impl Selection {

@@ -75,7 +75,7 @@ pub fn audit(history: &History) -> Verdict {
     for copy in left.filter(|copy| copy.hold.is_none()) {
         // A postmaster without a recipient keeps its digests until it gets one.
         let awaits_postmaster = copy.mail.message == super::content::DIGEST
-            && matches!(&copy.party, Party::Remote(to) if to.starts_with("postmaster@"));
+            && matches!(&copy.party, Party::Remote(to) if history.vacant_postmasters.contains(to));
         if !awaits_postmaster {
             verdict.faults.push((Fault::Stuck, format!("{copy:?}")));
         }

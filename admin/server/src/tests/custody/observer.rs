@@ -9,7 +9,8 @@ use std::{
 
 use mailrook_admin_api::QueuedJobName;
 use mailrook_store_api::{
-    MailQueue, Mailstore, SharedTables, StoreFuture, decompress_chunk,
+    AccountDirectory, MailQueue, Mailstore, SharedTables, StoreFuture, decompress_chunk,
+    meta::RecipientResolution,
     shard::{
         DeliveryJobState, HoldReason, QueuedMessageId, SharedTableId, SharedTableOp,
         SharedTableReply, TablePage,
@@ -17,7 +18,7 @@ use mailrook_store_api::{
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_trace::{Recorder, TraceQuery, Tracer};
-use mailrook_types::{AccountId, MailboxId, ShardId, Uid, UidSet};
+use mailrook_types::{AccountId, Address, MailboxId, ShardId, Uid, UidSet};
 use parking_lot::Mutex;
 use tokio::{runtime::Runtime, time::sleep};
 
@@ -54,6 +55,26 @@ impl StoreObserver {
             unread: HashMap::new(),
             queued_mail: HashMap::new(),
         }
+    }
+
+    /// Returns the queued addresses that lead to a postmaster without a recipient. The directory
+    /// resolves only such a postmaster to itself.
+    pub async fn vacant_postmasters(&self, queue: &[QueuedCopy]) -> BTreeSet<String> {
+        let directory: &dyn AccountDirectory = &self.cluster;
+        let mut vacant = BTreeSet::new();
+        for copy in queue {
+            if let Party::Remote(to) = &copy.party
+                && let Ok(address) = Address::parse(to)
+                && let Ok(RecipientResolution::Local { elsewhere, .. }) =
+                    directory.resolve(&address).await
+                && elsewhere
+                    .iter()
+                    .any(|target| target.local.as_str() == "postmaster")
+            {
+                vacant.insert(to.clone());
+            }
+        }
+        vacant
     }
 
     /// Returns the mail that has reached a mailbox since the last call.

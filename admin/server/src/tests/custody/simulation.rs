@@ -156,6 +156,10 @@ impl Simulation<'_> {
             }
         }
         self.trace.read(&self.sent, &mut self.history.trace);
+        let vacant = self
+            .runtime
+            .block_on(self.store.vacant_postmasters(self.queue()));
+        self.history.vacant_postmasters = vacant;
     }
 
     fn step(&mut self, mut operation: Operation, crash_at: Option<u32>) {
