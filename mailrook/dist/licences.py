@@ -20,6 +20,7 @@ BROUGHT = [
     ("librocksdb-sys", "PerconaFT's range locks, in RocksDB", "Apache-2.0",
      "rocksdb/utilities/transactions/lock/range/range_tree/lib/COPYING.APACHEv2"),
     ("librocksdb-sys", "xxHash, in RocksDB", "BSD-2-Clause", "rocksdb/util/xxhash.h"),
+    ("hayro-cmap", "Adobe's CMaps", "BSD-3-Clause", "assets/LICENSE.txt"),
     ("lz4-sys", "LZ4", "BSD-2-Clause", "liblz4/lib/LICENSE"),
     ("zstd-sys", "Zstandard", "BSD-3-Clause", "zstd/LICENSE"),
     ("tikv-jemalloc-sys", "jemalloc", "BSD-2-Clause", "jemalloc/COPYING"),
@@ -39,6 +40,9 @@ MIT_IN_NPM = [
     ("pdfjs-dist", "core-js", "Denis Pushkarev and CoreJS Company"),
     ("pdfjs-dist", "Brotli's JavaScript decoder", "the Brotli Authors"),
 ]
+
+# Crates whose licence file is only published with another crate of their repository.
+LICENCE_IN_SIBLING = {"alloc-stdlib": "alloc-no-stdlib"}
 
 # Licences allowed for one webmail package only. The MPL covers just that package's files, which are used unmodified.
 NPM_EXCEPTIONS = {"ical.js": {"MPL-2.0"}}
@@ -133,6 +137,7 @@ def main():
 
     table = []
     crates = packages()
+    folders = {crate["name"]: os.path.dirname(crate["manifest_path"]) for crate in crates}
     for crate in crates:
         # Drop the build metadata after "+", which is a long commit hash in crates that bundle C code.
         name = f"{crate['name']} {crate['version'].split('+')[0]}"
@@ -140,7 +145,7 @@ def main():
         if not permits(licence, good):
             sys.exit(f"licences.py: {name} is under {licence}, which deny.toml does not allow")
         table.append((name, licence, crate["repository"] or crate["homepage"] or ""))
-        folder = os.path.dirname(crate["manifest_path"])
+        folder = folders.get(LICENCE_IN_SIBLING.get(crate["name"]), os.path.dirname(crate["manifest_path"]))
         files = [file for file in sorted(os.listdir(folder)) if TEXT_FILE.match(file) and os.path.isfile(os.path.join(folder, file))]
         for file in files:
             add(read(os.path.join(folder, file)), name)
@@ -150,7 +155,6 @@ def main():
                 add(mit_text(authors), name)
             else:
                 add(read(os.path.join(ROOT, "LICENSE-APACHE")), f"{name} (by {authors})")
-    folders = {crate["name"]: os.path.dirname(crate["manifest_path"]) for crate in crates}
     for crate, name, licence, file in BROUGHT:
         path = os.path.join(folders.get(crate, ""), file)
         if crate not in folders or not os.path.exists(path):

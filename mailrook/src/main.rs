@@ -24,6 +24,9 @@ use std::process::ExitCode;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
+    if let Some(code) = mailrook_extract::run_if_child() {
+        return code;
+    }
     if !cli::is_remote_sendmail()
         && let Some(code) = mailrook_sendmail::run_by_name(std::env::args_os(), cli::mailq::run)
     {

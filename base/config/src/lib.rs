@@ -38,6 +38,7 @@ mod relay;
 mod reports;
 mod rewrite;
 mod route_shaping;
+mod search;
 mod shared_settings;
 mod sieve;
 mod smtp;
@@ -95,6 +96,7 @@ pub use relay::{DEFAULT_SPOOL, LocalMailConfig, RelayConfig, spool_path};
 pub use reports::ReportsConfig;
 pub use rewrite::{RewriteConfig, RewriteScope};
 pub use route_shaping::{MailRouteSender, MailRouteShaping, MessageRate};
+pub use search::SearchConfig;
 pub use shared_settings::SharedSettings;
 pub use sieve::{SieveConfig, parse_time_zone};
 pub use smtp::{BareNewlineConfig, SmtpConfig};
@@ -180,6 +182,8 @@ pub struct Config {
     pub web: WebConfig,
     /// Connection limits.
     pub connections: ConnectionsConfig,
+    /// Search index.
+    pub search: SearchConfig,
     /// Memory budget.
     pub memory: MemoryConfig,
     /// Settings of the store.
@@ -334,6 +338,7 @@ impl Config {
         self.login.reload(&new.login);
         self.web.reload(&new.web);
         self.connections.reload(&new.connections);
+        self.search.reload(&new.search);
         self.memory.reload(&new.memory);
         self.store.reload(&new.store);
         self.cluster.reload(&new.cluster);
@@ -397,6 +402,7 @@ fn declared_tables() -> Vec<SettingTable> {
         oauth::OauthKeys::table(),
         WebmailSignOnConfig::table(),
         ConnectionsConfig::table(),
+        SearchConfig::table(),
         MemoryConfig::table(),
         StoreConfig::table(),
         WebConfig::table(),
@@ -464,6 +470,7 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
         oauth: oauth::read(&root.table("oauth")),
         web: WebConfig::read(&root.table("web"), memory::message_share(budget, size_max)),
         connections: bounds,
+        search: SearchConfig::read(&root.table("search")),
         memory,
         store: StoreConfig::read(&root.table("store"), budget),
         cluster: node,

@@ -10,4 +10,4 @@ mod limit;
 mod share;
 
 pub use limit::{LimitSource, MemoryLimit};
-pub use share::{MemoryShare, install_budget};
+pub use share::{MemoryShare, extraction_bytes, install_budget};

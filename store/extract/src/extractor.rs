@@ -1,0 +1,213 @@
+//! The server's side: runs one child at a time, and decides whose fault a failure is.
+
+use std::{
+    error::Error,
+    fmt, io,
+    os::unix::process::ExitStatusExt,
+    process::{Output, Stdio},
+    sync::Arc,
+    time::Duration,
+};
+
+use rustix::process::Signal;
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
+    process::{Child, Command},
+    sync::Mutex,
+};
+
+use crate::{
+    DOCUMENT_BYTES_MAX, Extraction, TEXT_BYTES_MAX,
+    child::{READY, SUBCOMMAND},
+};
+
+/// The running program, even after an upgrade has replaced its file.
+const PROGRAM: &str = "/proc/self/exe";
+const CPU_SECONDS_MAX: u64 = 20;
+/// Ends a child that is stopped or starved. A slow document reaches the CPU limit instead.
+const TIMEOUT: Duration = Duration::from_secs(120);
+const STDERR_BYTES_MAX: usize = 1024;
+
+/// Runner of child processes. An extractor and its clones run one child at a time.
+#[derive(Clone, Debug, Default)]
+pub struct Extractor {
+    turn: Arc<Mutex<()>>,
+}
+
+/// Failure that is not the document's fault. Retry later.
+#[derive(Debug)]
+pub struct ExtractorError(String);
+
+impl Extractor {
+    /// Creates an extractor. It starts no process yet.
+    pub fn new() -> Extractor {
+        Extractor::default()
+    }
+
+    /// Extracts the text of `document`. Dropping the future kills the child.
+    ///
+    /// # Errors
+    /// The child could not start, was killed by someone else, or timed out.
+    pub async fn extract(&self, document: &[u8]) -> Result<Extraction, ExtractorError> {
+        if document.len() > DOCUMENT_BYTES_MAX {
+            return Ok(Extraction::Unreadable("too large".to_owned()));
+        }
+        let mut command = Command::new(PROGRAM);
+        command.arg0("mailrook").arg(SUBCOMMAND).args([
+            document.len().to_string(),
+            mailrook_sizing::extraction_bytes().to_string(),
+            CPU_SECONDS_MAX.to_string(),
+        ]);
+        self.run(command, document).await
+    }
+
+    async fn run(
+        &self,
+        mut command: Command,
+        document: &[u8],
+    ) -> Result<Extraction, ExtractorError> {
+        let _turn = self.turn.lock().await;
+        let mut child = command
+            .env_clear()
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()
+            .map_err(|error| ExtractorError(format!("cannot start {PROGRAM}: {error}")))?;
+        let cause = match tokio::time::timeout(TIMEOUT, communicate(&mut child, document)).await {
+            Ok(Ok(output)) => return classify(&output),
+            Ok(Err(error)) => format!("cannot read from the child process: {error}"),
+            Err(_) => format!("the child process timed out after {TIMEOUT:?}"),
+        };
+        let _ = child.kill().await;
+        Err(ExtractorError(cause))
+    }
+}
+
+impl fmt::Display for ExtractorError {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            formatter,
+            "cannot extract text from attachments: {}",
+            self.0
+        )
+    }
+}
+
+impl Error for ExtractorError {}
+
+async fn communicate(child: &mut Child, document: &[u8]) -> io::Result<Output> {
+    if let Some(mut stdin) = child.stdin.take() {
+        // The exit status explains a broken pipe.
+        let _ = stdin.write_all(document).await;
+    }
+    let (stdout, stderr) = tokio::try_join!(
+        read_and_close(child.stdout.take(), READY.len() + TEXT_BYTES_MAX),
+        read_and_close(child.stderr.take(), STDERR_BYTES_MAX),
+    )?;
+    let status = child.wait().await?;
+    Ok(Output {
+        status,
+        stdout,
+        stderr,
+    })
+}
+
+async fn read_and_close(pipe: Option<impl AsyncRead + Unpin>, limit: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if let Some(pipe) = pipe {
+        pipe.take(limit as u64).read_to_end(&mut bytes).await?;
+    }
+    Ok(bytes)
+}
+
+fn classify(
+    Output {
+        status,
+        stdout,
+        stderr,
+    }: &Output,
+) -> Result<Extraction, ExtractorError> {
+    let stderr = String::from_utf8_lossy(stderr);
+    // The first line of a panic has its location; later ones may quote the document.
+    let complaint = stderr.trim().lines().next().unwrap_or("no error message");
+    let failed = || {
+        ExtractorError(format!(
+            "the child process ended with {status}: {complaint}"
+        ))
+    };
+    let text = stdout.strip_prefix(READY).ok_or_else(failed)?;
+    let failure = match status.signal().map(Signal::from_named_raw) {
+        None => (!status.success()).then_some(complaint),
+        Some(Some(Signal::XCPU)) => Some("time limit exceeded"),
+        Some(Some(Signal::ABORT | Signal::SEGV)) => Some("memory limit exceeded"),
+        Some(_) => return Err(failed()),
+    };
+    Ok(Extraction::new(text, failure))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+
+    use super::*;
+
+    fn shell(script: &str) -> Command {
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", &format!("ulimit -c 0; {script}")]);
+        command
+    }
+
+    #[tokio::test]
+    async fn only_failures_caused_by_the_document_are_final() {
+        let text = |text: &str| Some(Extraction::Text(text.to_owned()));
+        let unreadable = |reason: &str| Some(Extraction::Unreadable(reason.to_owned()));
+        let extractor = Extractor::new();
+        for (script, expected) in [
+            ("echo ready; cat", text("document")),
+            ("echo ready$HOME$CARGO_PKG_NAME", text("")),
+            ("echo ready; printf 'a\\303'; kill -ABRT $$", text("a")),
+            (
+                "echo ready; echo damaged >&2; exit 1",
+                unreadable("damaged"),
+            ),
+            (
+                "echo ready; kill -XCPU $$",
+                unreadable("time limit exceeded"),
+            ),
+            (
+                "echo ready; kill -SEGV $$",
+                unreadable("memory limit exceeded"),
+            ),
+            (
+                "echo ready; yes; exit",
+                text(&"y\n".repeat(TEXT_BYTES_MAX / 2)),
+            ),
+            ("echo ready; echo a; kill -KILL $$", None),
+            ("echo ready; kill -TERM $$", None),
+            ("kill -ABRT $$", None),
+            ("exit 127", None),
+            ("exit 0", None),
+        ] {
+            let result = extractor.run(shell(script), b"document").await;
+            assert!(result.ok() == expected, "{script}");
+        }
+        assert!(extractor.run(Command::new("/"), b"").await.is_err());
+        let large = extractor.extract(&vec![0; DOCUMENT_BYTES_MAX + 1]).await;
+        assert_eq!(large.ok(), unreadable("too large"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stopped_children_time_out_one_after_another() {
+        let (extractor, start) = (Extractor::new(), Instant::now());
+        let tasks = [extractor.clone(), extractor].map(|extractor| {
+            tokio::spawn(async move { extractor.run(shell("kill -STOP $$"), b"").await })
+        });
+        for task in tasks {
+            let error = task.await.unwrap().unwrap_err().to_string();
+            assert!(error.ends_with("timed out after 120s"), "{error}");
+        }
+        assert!(start.elapsed() >= 2 * TIMEOUT);
+    }
+}
