@@ -1,10 +1,13 @@
 """Mail through nodes that come and go. A node has `run`, `endpoint` and `recreate`."""
 
+import base64
 import imaplib
 import itertools
+import json
 import smtplib
 import ssl
 import threading
+import urllib.request
 
 from sandbox import TIMEOUT_SECONDS, say, until
 
@@ -63,6 +66,31 @@ def check_service(nodes, passwords, earlier=()):
 def check_sendmail(node, passwords):
     node.run("mailrook", "sendmail", *USERS, input="Subject: cron\n\nlocal mail\n")
     until(lambda: check_inboxes(node, passwords, ["local mail\r\n"]))
+
+
+def check_attachment_search(node, passwords, origin):
+    """Checks that the server can start the process that extracts text."""
+    user = USERS[0]
+    document = base64.b64encode(rb"{\rtf1 water{\b melon}}").decode()
+    header = "MIME-Version: 1.0\nContent-Type: application/rtf\nContent-Transfer-Encoding: base64"
+    node.run("mailrook", "sendmail", user, input=f"{header}\n\n{document}\n")
+    credentials = base64.b64encode(f"{user}:{passwords[user]}".encode()).decode()
+    headers = {"Authorization": f"Basic {credentials}", "Content-Type": "application/json"}
+
+    def fetch(path, body=None):
+        request = urllib.request.Request(origin + path, body and json.dumps(body).encode(), headers)
+        with urllib.request.urlopen(request, timeout=TIMEOUT_SECONDS, context=TLS) as response:
+            return json.load(response)
+
+    using = ["urn:ietf:params:jmap:core", "urn:ietf:params:jmap:mail"]
+    account = fetch("/.well-known/jmap")["primaryAccounts"][using[1]]
+    query = ["Email/query", {"accountId": account, "filter": {"text": "watermelon"}}, "0"]
+
+    def check():
+        response = fetch("/jmap/api", {"using": using, "methodCalls": [query]})
+        assert response["methodResponses"][0][1].get("ids"), response
+
+    until(check)
 
 
 def add_users(node):

@@ -7,7 +7,14 @@ import urllib.request
 from pathlib import Path
 
 import podman
-from mail import TLS, check_rolling_update, check_sendmail, check_service, trial_passwords
+from mail import (
+    TLS,
+    check_attachment_search,
+    check_rolling_update,
+    check_sendmail,
+    check_service,
+    trial_passwords,
+)
 from sandbox import DEPLOY, REPOSITORY, is_isolated, isolate, run, say
 
 START_SECONDS_MAX = 60
@@ -86,6 +93,7 @@ def check_trial(settings):
     urllib.request.urlopen("https://localhost:1443/", context=TLS).close()
     assert "192.0.2.53" in nodes[0].run("cat", "/etc/resolv.conf")
     check_sendmail(nodes[0], passwords)
+    check_attachment_search(nodes[0], passwords, "https://localhost:1443")
     bodies = check_rolling_update(nodes, passwords)
     check_repeated_up(nodes, passwords, bodies)
     for node in nodes:

@@ -27,6 +27,7 @@ mod dev;
 mod devices;
 mod draining;
 mod erasure;
+mod extraction;
 mod forming;
 mod fronts;
 mod harness;

@@ -15,6 +15,7 @@ mod bayes;
 mod choices;
 mod config;
 mod dns;
+mod documents;
 pub mod driver;
 mod hooks;
 mod imap;
@@ -36,6 +37,7 @@ mod wire;
 pub use bayes::junk_tokens;
 pub use config::configuration;
 pub use dns::dns_texts;
+pub use documents::document;
 pub use hooks::filter_answers;
 pub use imap::{imap_framing, pop3_framing};
 pub use machines::{meta_commands, raw_commands, shard_commands};
@@ -70,11 +72,12 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 27] = [
+pub const TARGETS: [Target; 28] = [
     types::ADDRESS,
     types::MAILBOX_NAME,
     types::UID_SET,
     mime::MIME_MESSAGE,
+    documents::DOCUMENT,
     bayes::JUNK_TOKENS,
     mail_files::MBOX,
     mail_files::MAILDIR,
