@@ -13,7 +13,7 @@ use mailrook_types::{AccountId, SystemFlags, Timestamp, Uid, UidSet};
 use tokio::{task::JoinHandle, time::timeout};
 
 pub(crate) use self::marks::RecentMarks;
-use self::marks::{AccountMarks, MarkKey, TABLE_TIMEOUT};
+use self::marks::{AccountMarks, MarkKey, READ_WAIT_MAX, TABLE_TIMEOUT};
 use crate::{
     command::status::saturating_u32,
     session::{ImapSession, SelectedMailbox},
@@ -30,6 +30,7 @@ pub(crate) struct RecentLookup {
     pub(crate) account: AccountId,
     marks: Arc<AccountMarks>,
     read: Option<JoinHandle<()>>,
+    is_finished: bool,
 }
 
 /// Recent messages of a session.
@@ -45,18 +46,26 @@ pub(crate) struct RecentMessages {
 
 impl RecentLookup {
     fn start(account: AccountId, marks: Arc<AccountMarks>) -> RecentLookup {
-        let read = Some(marks.refresh());
+        let read = marks.prefetch();
         RecentLookup {
             account,
             marks,
             read,
+            is_finished: false,
         }
     }
 
-    async fn finish(&mut self) {
-        if let Some(read) = self.read.take() {
-            // After a failure, this node's own marks apply.
-            let _ = read.await;
+    /// Waits for the marks of other nodes, unless all UIDs below `end` are known to be claimed. If
+    /// the table is late, this node's own marks apply.
+    async fn finish(&mut self, key: MarkKey, end: Uid) {
+        let is_claimed = self.marks.get(key).unwrap_or(Uid::MIN) >= end;
+        if self.is_finished || is_claimed || self.marks.is_late() {
+            return;
+        }
+        self.is_finished = true;
+        let read = self.read.take().unwrap_or_else(|| self.marks.refresh());
+        if Box::pin(timeout(READ_WAIT_MAX, read)).await.is_err() {
+            self.marks.set_late(true);
         }
     }
 
@@ -65,8 +74,9 @@ impl RecentLookup {
         store: &dyn Mailstore,
         status: &MailboxStatus,
     ) -> Result<Uid, StoreError> {
-        self.finish().await;
-        match self.marks.get((status.id, status.uid_validity)) {
+        let key = (status.id, status.uid_validity);
+        self.finish(key, status.uid_next).await;
+        match self.marks.get(key) {
             Some(mark) => Ok(mark),
             None => estimate_mark(store, self.account, status).await,
         }
@@ -118,8 +128,14 @@ impl ImapSession {
 
     /// Waits for SELECT's write, so that the client's next session finds it at any node.
     pub(crate) async fn await_recent_write(&mut self) {
-        let selected = self.selected.as_deref_mut();
-        if let Some(write) = selected.and_then(|selected| selected.recent.write.take()) {
+        if let Some(selected) = &mut self.selected
+            && let Some(write) = selected.recent.write.take()
+            && !selected
+                .recent
+                .marks
+                .as_ref()
+                .is_some_and(|it| it.is_late())
+        {
             let _ = Box::pin(timeout(TABLE_TIMEOUT, write)).await;
         }
     }
@@ -167,7 +183,7 @@ impl SelectedMailbox {
         let Some(mut lookup) = lookup.or_else(|| self.look_up_recent()) else {
             return;
         };
-        lookup.finish().await;
+        lookup.finish((self.id, self.uid_validity), end).await;
         if self.claim_recent(&lookup.marks, first, end) {
             lookup.marks.write_batched();
         }

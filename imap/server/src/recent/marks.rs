@@ -6,7 +6,7 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::{Arc, Weak},
+    sync::Arc,
     time::Duration,
 };
 
@@ -20,7 +20,7 @@ use mailrook_types::{AccountId, MailboxId, Timestamp, Uid, UidValidity};
 use parking_lot::Mutex;
 use tokio::{
     task::JoinHandle,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 /// Mailbox to which a mark applies.
@@ -37,8 +37,21 @@ const MARKS_MAX: usize = 1024;
 /// Time after its last write at which a row expires, so that removed accounts leave none.
 const ROW_LIFETIME: Duration = Duration::from_secs(400 * 86_400);
 
-/// Time that a command waits for the table, whose shard may be down while the account's is not.
+/// Time limit of a read, and of the wait for a write. The table's shard may be down while the
+/// account's is not.
 pub(super) const TABLE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Time that a command waits for a read.
+pub(super) const READ_WAIT_MAX: Duration = Duration::from_millis(250);
+
+/// Time after a late read for which an account's commands do not wait for the table.
+const BYPASS_PERIOD: Duration = Duration::from_secs(30);
+
+/// Minimum interval between an account's reads that may prove unnecessary.
+const PREFETCH_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Minimum time for which marks stay in memory after a read.
+const CACHE_LIFETIME: Duration = Duration::from_secs(600);
 
 /// Minimum interval between a node's batched writes.
 const BATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -50,7 +63,7 @@ const BATCH_ROWS_MAX: usize = 64;
 pub(crate) struct RecentMarks {
     tables: Arc<dyn SharedTables>,
     /// Accounts in use. A reader takes its reference first, so it misses no write of this node.
-    accounts: Mutex<HashMap<AccountId, Weak<AccountMarks>>>,
+    accounts: Mutex<HashMap<AccountId, Arc<Mutex<State>>>>,
     /// Accounts for the next batch; `None` unless a task is writing batches.
     batch: Mutex<Option<HashMap<AccountId, Arc<AccountMarks>>>>,
 }
@@ -59,7 +72,7 @@ pub(crate) struct RecentMarks {
 pub(crate) struct AccountMarks {
     node: Arc<RecentMarks>,
     account: AccountId,
-    state: Mutex<State>,
+    state: Arc<Mutex<State>>,
 }
 
 #[derive(Default)]
@@ -67,6 +80,14 @@ struct State {
     marks: Row,
     /// The table's row as last seen.
     stored: Option<Vec<u8>>,
+    /// Start of the last read.
+    read_at: Option<Instant>,
+    /// Time of the last late read; `None` after a prompt one.
+    late_at: Option<Instant>,
+}
+
+fn is_within(period: Duration, since: Option<Instant>) -> bool {
+    since.is_some_and(|since| since.elapsed() < period)
 }
 
 impl RecentMarks {
@@ -80,30 +101,26 @@ impl RecentMarks {
 
     pub(super) fn of(self: &Arc<Self>, account: AccountId) -> Arc<AccountMarks> {
         let mut accounts = self.accounts.lock();
-        if let Some(marks) = accounts.get(&account).and_then(Weak::upgrade) {
-            return marks;
-        }
         if accounts.len() == accounts.capacity() {
-            accounts.retain(|_, marks| marks.strong_count() > 0);
+            accounts.retain(|_, state| {
+                Arc::strong_count(state) > 1 || is_within(CACHE_LIFETIME, state.lock().read_at)
+            });
             let live = accounts.len();
             accounts.reserve(live);
         }
-        let marks = Arc::new(AccountMarks {
+        Arc::new(AccountMarks {
             node: Arc::clone(self),
             account,
-            state: Mutex::default(),
-        });
-        accounts.insert(account, Arc::downgrade(&marks));
-        marks
+            state: Arc::clone(accounts.entry(account).or_default()),
+        })
     }
 
     async fn write_batches(self: Arc<Self>) {
         while let Some(batch) = self.take_batch() {
-            let mut writes = Vec::new();
             for accounts in batch.chunks(BATCH_ROWS_MAX) {
-                writes.push(Arc::clone(&self).write(accounts.to_vec()));
+                // A shard that is down must not hold up later batches.
+                tokio::spawn(Arc::clone(&self).write(accounts.to_vec()));
             }
-            futures::future::join_all(writes).await;
             sleep(BATCH_INTERVAL).await;
         }
     }
@@ -158,14 +175,31 @@ impl AccountMarks {
     /// Starts reading the marks of other nodes. A call in the session's own task would end the
     /// sharing of its read barrier.
     pub(super) fn refresh(self: &Arc<Self>) -> JoinHandle<()> {
-        let marks = Arc::clone(self);
+        let (marks, start) = (Arc::clone(self), Instant::now());
+        self.state.lock().read_at = Some(start);
         tokio::spawn(async move {
             let read = marks.node.tables.get(RECENT_MARKS, marks.row_key());
             let result = timeout(TABLE_TIMEOUT, read).await;
             if let Ok(Ok(stored)) = result {
                 marks.merge(stored);
             }
+            marks.set_late(start.elapsed() > READ_WAIT_MAX);
         })
+    }
+
+    /// Starts a read that may prove unnecessary, unless another has just started.
+    pub(super) fn prefetch(self: &Arc<Self>) -> Option<JoinHandle<()>> {
+        let read_at = self.state.lock().read_at;
+        (!is_within(PREFETCH_INTERVAL, read_at)).then(|| self.refresh())
+    }
+
+    /// Returns true if commands should not wait for the table.
+    pub(super) fn is_late(&self) -> bool {
+        is_within(BYPASS_PERIOD, self.state.lock().late_at)
+    }
+
+    pub(super) fn set_late(&self, is_late: bool) {
+        self.state.lock().late_at = is_late.then(Instant::now);
     }
 
     pub(super) fn get(&self, key: MarkKey) -> Option<Uid> {

@@ -1,8 +1,20 @@
 //! `\Recent` (RFC 3501 §2.3.2).
 
-use std::time::Duration;
+use std::{
+    future::pending,
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
 
-use tokio::time::{pause, sleep};
+use mailrook_store_api::{
+    SharedTables, StoreFuture,
+    shard::{SharedTableId, SharedTableOp, SharedTableReply, TablePage},
+};
+use tokio::time::{Instant, pause, sleep};
 
 use super::rig::{Rig, Wire};
 
@@ -83,4 +95,84 @@ async fn marks_of_an_idling_session_are_written_in_batches() {
     expect(&mut far, status, "STATUS INBOX (RECENT 4)").await;
     sleep(Duration::from_secs(2)).await;
     expect(&mut far, status, "STATUS INBOX (RECENT 0)").await;
+}
+
+#[tokio::test]
+async fn in_a_shared_mailbox_only_a_user_who_may_write_clears_recent() {
+    for (rights, left) in [("lr", "1 RECENT"), ("lrswi", "0 RECENT")] {
+        let rig = Rig::new().await.with_recent();
+        let mut owner = rig.logged_in().await;
+        owner.play(APPEND).await;
+        let share = format!("C: a SETACL INBOX user2 {rights}\nS: a OK ...");
+        owner.play(&share).await;
+        let mut guest = rig.logged_in_as("user2@example.test").await;
+        expect(
+            &mut guest,
+            "SELECT \"Other Users/user1@example.test/INBOX\"",
+            "1 RECENT",
+        )
+        .await;
+        expect(&mut owner, "SELECT INBOX", left).await;
+    }
+}
+
+/// Tables that never answer.
+#[derive(Default)]
+struct HungTables {
+    reads: AtomicUsize,
+}
+
+impl SharedTables for HungTables {
+    fn update(
+        &self,
+        _: Vec<(SharedTableId, Vec<u8>, SharedTableOp)>,
+    ) -> StoreFuture<'_, Vec<SharedTableReply>> {
+        Box::pin(pending())
+    }
+
+    fn get(&self, _: SharedTableId, _: Vec<u8>) -> StoreFuture<'_, Option<Vec<u8>>> {
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        Box::pin(pending())
+    }
+
+    fn scan(
+        &self,
+        _: SharedTableId,
+        _: Vec<u8>,
+        _: u32,
+    ) -> StoreFuture<'_, Vec<(Vec<u8>, Vec<u8>)>> {
+        Box::pin(pending())
+    }
+
+    fn scan_descending(
+        &self,
+        _: SharedTableId,
+        _: Range<Vec<u8>>,
+        _: u32,
+    ) -> StoreFuture<'_, TablePage> {
+        Box::pin(pending())
+    }
+}
+
+#[tokio::test]
+async fn a_hung_table_delays_only_one_command() {
+    let (rig, tables) = (Rig::new().await, Arc::new(HungTables::default()));
+    rig.context.enable_recent(Arc::clone(&tables) as _);
+    let mut client = rig.logged_in().await;
+    client.play(APPEND).await;
+    pause();
+    let start = Instant::now();
+    expect(
+        &mut client,
+        "STATUS INBOX (RECENT)",
+        "STATUS INBOX (RECENT 1)",
+    )
+    .await;
+    expect(&mut client, "SELECT INBOX", "1 RECENT").await;
+    rig.add_numbered(1).await;
+    expect(&mut client, "NOOP", "2 RECENT").await;
+    client.play("C: c CLOSE\nS: c OK ...").await;
+    expect(&mut client, "SELECT INBOX", "0 RECENT").await;
+    assert!(start.elapsed() < Duration::from_millis(500));
+    assert_eq!(tables.reads.load(Ordering::Relaxed), 1);
 }
