@@ -24,7 +24,7 @@ use mailrook_supervisor::Supervisor;
 use mailrook_types::{AccountId, Domain, ShardId};
 use tokio::{
     task::{AbortHandle, JoinSet},
-    time::sleep,
+    time::{Instant, sleep, timeout_at},
 };
 use tracing::warn;
 
@@ -35,8 +35,9 @@ const DIRECTORY: &str = "words";
 /// Interval between checks for replicas that were added, restarted or removed.
 const REPLICA_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Delay before the accounts of an unreadable replica are listed again.
+/// First and longest delay before the accounts of an unreadable replica are listed again.
 const RESCAN_RETRY_DELAY: Duration = Duration::from_secs(10);
+const RESCAN_RETRY_DELAY_MAX: Duration = Duration::from_secs(3_600);
 
 /// Word index of this node.
 #[derive(Clone)]
@@ -145,6 +146,7 @@ impl NodeWordIndex {
 
     async fn follow_changes(self, shard: ShardId, mut watch: GroupWatch) {
         let mut next = Some(GroupChange::Everything);
+        let (mut retry_at, mut delay) = (None::<Instant>, RESCAN_RETRY_DELAY);
         while let Some(change) = next {
             match change {
                 GroupChange::Keys(accounts) => {
@@ -154,12 +156,22 @@ impl NodeWordIndex {
                     }
                 }
                 GroupChange::Everything => {
-                    while self.index.rescan(shard).await.is_err() {
-                        sleep(RESCAN_RETRY_DELAY).await;
-                    }
+                    // One damaged record must not stop the indexing of the shard's new mail.
+                    (retry_at, delay) = match self.index.rescan(shard).await {
+                        Ok(()) => (None, RESCAN_RETRY_DELAY),
+                        Err(_) => (
+                            Some(Instant::now() + delay),
+                            (delay * 2).min(RESCAN_RETRY_DELAY_MAX),
+                        ),
+                    };
                 }
             }
-            next = watch.next().await;
+            next = match retry_at {
+                Some(at) => timeout_at(at, watch.next())
+                    .await
+                    .unwrap_or(Some(GroupChange::Everything)),
+                None => watch.next().await,
+            };
         }
     }
 }

@@ -174,13 +174,14 @@ pub trait Mailstore: Send + Sync + 'static {
         Box::pin(std::future::ready(WordMatches::default()))
     }
 
-    /// Returns the text that the word index has extracted from a message's documents.
+    /// Returns the text that the word index has extracted from a message's documents; `None` if
+    /// no replica can provide it now.
     fn attachment_texts(
         &self,
         _account: AccountId,
         _message: MessageId,
-    ) -> BoxFuture<'_, AttachmentTexts> {
-        Box::pin(std::future::ready(Vec::new()))
+    ) -> BoxFuture<'_, Option<AttachmentTexts>> {
+        Box::pin(std::future::ready(Some(Vec::new())))
     }
 
     /// Subscribes to changes of an account.

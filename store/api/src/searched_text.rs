@@ -19,7 +19,8 @@ const GAP_MAX: u32 = 1 << 10;
 
 /// Runs `job` in the bulk pool on the searched text and the structure of an email that was read
 /// with its details. The text includes the body and attachments only if `needs_body`. Returns `None`
-/// if the email was destroyed meanwhile.
+/// if the email was destroyed meanwhile; otherwise the result, and true if the text of its documents
+/// was unavailable.
 ///
 /// # Errors
 /// [`StoreError::Internal`] if the email is damaged.
@@ -29,7 +30,7 @@ pub async fn with_searched_text<T: Send + 'static>(
     email: EmailRecord,
     needs_body: bool,
     job: impl FnOnce(&SearchedText, &BodyPart) -> T + Send + 'static,
-) -> Result<Option<T>, StoreError> {
+) -> Result<Option<(T, bool)>, StoreError> {
     let message = email.message;
     let Some(stored) = email.detail else {
         return Ok(None);
@@ -63,15 +64,16 @@ pub async fn with_searched_text<T: Send + 'static>(
     let bytes = bytes?;
     let documents = match has_documents {
         true => store.attachment_texts(account, message).await,
-        false => Vec::new(),
+        false => Some(Vec::new()),
     };
+    let lacks_documents = documents.is_none();
     let search = move || {
         let _memory = memory;
         let mut text = SearchedText::read(&structure, &bytes);
-        for (part, document) in documents {
+        for (part, document) in documents.unwrap_or_default() {
             text.add_attachment(part, document);
         }
-        Some(job(&text, &structure))
+        Some((job(&text, &structure), lacks_documents))
     };
     let pool = store.bulk_pool();
     pool.run(account, len, search).await

@@ -509,8 +509,13 @@ impl Mailstore for StoreClient {
         newest: MessageId,
         keywords: Vec<mailrook_search_text::Keyword>,
     ) -> BoxFuture<'_, WordMatches> {
+        // Without a reply, the caller learns that documents were not searched.
+        let unanswered = WordMatches {
+            extracts: self.expects_word_index(),
+            ..WordMatches::default()
+        };
         self.find_words_now(account, newest, keywords)
-            .map(Option::unwrap_or_default)
+            .map(move |found| found.unwrap_or(unanswered))
             .boxed()
     }
 
@@ -518,9 +523,10 @@ impl Mailstore for StoreClient {
         &self,
         account: AccountId,
         message: MessageId,
-    ) -> BoxFuture<'_, AttachmentTexts> {
+    ) -> BoxFuture<'_, Option<AttachmentTexts>> {
+        let unanswered = (!self.expects_word_index()).then(AttachmentTexts::new);
         self.attachment_texts_now(account, message)
-            .map(Option::unwrap_or_default)
+            .map(move |texts| texts.or(unanswered))
             .boxed()
     }
 

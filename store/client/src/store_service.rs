@@ -15,7 +15,7 @@ use crate::{
     StoreClient,
     change_stream::serve_changes,
     group_client::{answer_meta_query, answer_shard_query},
-    wire::{BUSY_PROBE, GroupFailure, StoreRequestKind, WORD_LOOKUP, decode_request, encode_reply},
+    wire::{BUSY_PROBE, GroupFailure, StoreRequestKind, decode_request, encode_reply},
 };
 
 struct StoreHandler(StoreClient);
@@ -43,11 +43,6 @@ impl StoreClient {
                 true => Ok(body),
                 false => Ok(Bytes::new()),
             },
-            StoreRequestKind::Time if body.starts_with(WORD_LOOKUP) => {
-                Ok(Box::pin(self.serve_word_lookup(shard, &body))
-                    .await
-                    .unwrap_or_default())
-            }
             StoreRequestKind::Time if !body.is_empty() => {
                 self.inner.groups.serve_upload_check(shard, &body)
             }
@@ -89,6 +84,7 @@ impl StoreClient {
                     .serve_follower_query(&group, from, &body)
                     .await
             }
+            StoreRequestKind::WordLookup => Box::pin(self.serve_word_lookup(shard, &body)).await,
             StoreRequestKind::InspectChunk => {
                 self.inner.groups.serve_inspection(&group, &body).await
             }

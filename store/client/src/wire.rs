@@ -27,9 +27,6 @@ const OVERLOADED: &str = "the shard is overloaded";
 /// the answer if it is. Older versions ignore the body and return the time, which counts as "no".
 pub(crate) const BUSY_PROBE: &[u8] = b"busy";
 
-/// Start of the body of a [`StoreRequestKind::Time`] request for the word index, and of its answer.
-pub(crate) const WORD_LOOKUP: &[u8] = b"words1";
-
 // Answers of maximum size fit a message.
 const _: () = assert!(ANSWER_BYTES_MAX <= ITEM_BYTES_MAX / 2);
 
@@ -39,7 +36,7 @@ pub(crate) enum StoreRequestKind {
     Propose,
     /// Query to answer after a read barrier.
     Query,
-    /// Request for the group's log time or, with a body, for an account's upload limit or words.
+    /// Request for the group's log time or, with a body, for an account's upload limit.
     Time,
     /// Request for a stream of the group's changes.
     Watch,
@@ -53,10 +50,12 @@ pub(crate) enum StoreRequestKind {
     ProposeAndRead,
     /// Shard query with which a follower confirms the leader's term. Since feature level 15.
     FollowerQuery,
+    /// Request to the word index of this very replica. Since feature level 15.
+    WordLookup,
 }
 
 impl StoreRequestKind {
-    const ALL: [StoreRequestKind; 9] = [
+    const ALL: [StoreRequestKind; 10] = [
         StoreRequestKind::Propose,
         StoreRequestKind::Query,
         StoreRequestKind::Time,
@@ -66,6 +65,7 @@ impl StoreRequestKind {
         StoreRequestKind::InspectChunk,
         StoreRequestKind::ProposeAndRead,
         StoreRequestKind::FollowerQuery,
+        StoreRequestKind::WordLookup,
     ];
 }
 

@@ -1,7 +1,8 @@
 //! Segments of one account on one replica. All methods block.
 //!
-//! There is no manifest. Loading compares each entry with the replica, by ID and body hash, so any
-//! set of intact files is a valid index. After an error, the index must be loaded again.
+//! There is no manifest. Loading compares each entry with the replica, by ID and body hash, unless a
+//! [`Checkpoint`] has the result. So any set of intact files is a valid index. After an error, the
+//! index must be loaded again.
 
 use std::{
     fs::{self, DirBuilder},
@@ -20,6 +21,7 @@ use roaring::RoaringTreemap;
 
 use crate::{
     batch::Batch,
+    checkpoint::{Checkpoint, MessageKey, NEWEST_MAX},
     host::{Replica, fingerprint},
     segment::{Content, Entry, Segment},
     segment_writer::SegmentWriter,
@@ -43,6 +45,19 @@ const SMALL_BYTES: u64 = 16 << 10;
 /// Number of segments in a merge.
 const MERGE_WIDTH: usize = 4;
 
+/// Number of messages from which an account gets a checkpoint, and a segment renews it.
+const CHECKPOINT_MESSAGES_MIN: u64 = if cfg!(test) { 6 } else { 256 };
+
+/// Progress of comparing all entries with the replica.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Comparison {
+    /// A checkpoint stands in for it.
+    Deferred,
+    /// The account has been searched, so the background job checks the checkpoint.
+    Due,
+    Done,
+}
+
 pub(crate) struct AccountIndex {
     replica: Replica,
     account: AccountId,
@@ -56,6 +71,10 @@ pub(crate) struct AccountIndex {
     /// Segments by [`Content`].
     pub(crate) segments: [Vec<Segment>; 2],
     next_file: u64,
+    newest: Vec<MessageKey>,
+    /// [`Checkpoint::first_compared`] of the file; 0 if it is missing or needs renewal.
+    saved_below: u64,
+    pub(crate) comparison: Comparison,
 }
 
 impl AccountIndex {
@@ -71,12 +90,33 @@ impl AccountIndex {
             retried: Instant::now(),
             segments: Default::default(),
             next_file: 0,
+            newest: Vec::new(),
+            saved_below: 0,
+            comparison: Comparison::Done,
         }
     }
 
     /// Learns of the replica's new messages.
     pub(crate) fn refresh(&mut self) -> io::Result<()> {
-        let first = self.counters.map_or(0, |counters| counters.next_id);
+        if self.retried.elapsed() >= UNREADABLE_RETRY {
+            self.unreadable.clear();
+            self.retried = Instant::now();
+        }
+        if let Some(counters) = self.counters {
+            return self.read_messages(counters.next_id).map(drop);
+        }
+        if let Some(checkpoint) = Checkpoint::read(&self.dir) {
+            if self.load(&checkpoint)? {
+                self.comparison = Comparison::Deferred;
+                return Ok(());
+            }
+            Checkpoint::remove(&self.dir)?;
+        }
+        self.load(&Checkpoint::default()).map(drop)
+    }
+
+    /// Reads the counters, and adds and returns the messages from `first` on.
+    fn read_messages(&mut self, first: u64) -> io::Result<Vec<MessageKey>> {
         let mut new = Vec::new();
         self.counters = self.replica.read(|view| {
             let counters = stored_messages::counters(view, self.account)?;
@@ -87,32 +127,72 @@ impl AccountIndex {
             }
             Ok(counters)
         })?;
-        if first == 0 || self.counters.is_none() {
+        if self.counters.is_none() {
             self.stored.clear();
             self.segments = Default::default();
         }
         self.stored.extend(new.iter().map(|(id, _)| *id));
-        if self.retried.elapsed() >= UNREADABLE_RETRY {
-            self.unreadable.clear();
-            self.retried = Instant::now();
+        self.newest
+            .extend_from_slice(&new[new.len().saturating_sub(NEWEST_MAX)..]);
+        let surplus = self.newest.len().saturating_sub(NEWEST_MAX);
+        self.newest.drain(..surplus);
+        Ok(new)
+    }
+
+    /// Replaces the state. Returns false if the checkpoint does not fit the replica and the files.
+    fn load(&mut self, checkpoint: &Checkpoint) -> io::Result<bool> {
+        let first = checkpoint.first_compared();
+        self.stored.clone_from(&checkpoint.stored);
+        self.stored.remove_range(first..);
+        self.segments = Default::default();
+        self.newest.clear();
+        self.comparison = Comparison::Done;
+        let messages = self.read_messages(first)?;
+        let is_loaded = self.counters.is_some()
+            && checkpoint.agrees_with(&messages)
+            && self.load_segments(checkpoint, &messages)?;
+        self.saved_below = first;
+        Ok(is_loaded)
+    }
+
+    /// Writes a checkpoint if one is due. A failure only makes the next load slower.
+    pub(crate) fn save_checkpoint(&mut self) {
+        if self.saved_below > 0
+            || self.stored.len() < CHECKPOINT_MESSAGES_MIN
+            || self.check_space().is_err()
+        {
+            return;
         }
-        if first == 0 && self.counters.is_some() {
-            self.load_segments(&new)?;
+        let checkpoint = Checkpoint {
+            newest: self.newest.clone(),
+            stored: self.stored.clone(),
+            segments: self
+                .segments
+                .iter()
+                .flatten()
+                .map(Segment::summary)
+                .collect(),
+        };
+        if checkpoint.write(&self.dir).is_ok() {
+            self.saved_below = checkpoint.first_compared();
         }
-        Ok(())
     }
 
     /// Compares all entries with the replica again, and deletes the files of an account that left.
     pub(crate) fn reload(&mut self) -> io::Result<()> {
-        self.counters = None;
-        self.refresh()?;
+        self.load(&Checkpoint::default())?;
         match self.counters {
-            Some(_) => Ok(()),
+            Some(_) => Checkpoint::remove(&self.dir),
             None => remove_dir(&self.dir),
         }
     }
 
-    fn load_segments(&mut self, stored: &[(u64, [u8; 8])]) -> io::Result<()> {
+    /// Returns false at a segment that neither the checkpoint nor `stored` can vouch for.
+    fn load_segments(
+        &mut self,
+        checkpoint: &Checkpoint,
+        stored: &[MessageKey],
+    ) -> io::Result<bool> {
         // Newest first, so that a merged segment supersedes sources that a crash has left.
         for (number, path) in numbered_entries(&self.dir)?.into_iter().rev() {
             self.next_file = self.next_file.max(number.saturating_add(1));
@@ -129,18 +209,30 @@ impl AccountIndex {
                 let is_stored = stored.binary_search(&(entry.id, entry.fingerprint)).is_ok();
                 is_stored && !covered.contains(entry.id)
             };
-            match Segment::open(path, &is_live) {
+            let wanted = &self.stored - &covered;
+            let opened = match Segment::open_known(&path, &checkpoint.segments, &wanted).transpose()
+            {
+                Some(known) => known,
+                None => match Segment::open(path, &is_live) {
+                    Ok(new) if new.first_id() < checkpoint.first_compared() => return Ok(false),
+                    opened => opened,
+                },
+            };
+            match opened {
                 Ok(segment) => self.add_segment(content, segment)?,
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {}
                 Err(error) => return Err(error),
             }
         }
-        Ok(())
+        Ok(true)
     }
 
     pub(crate) fn add_segment(&mut self, content: Content, segment: Segment) -> io::Result<()> {
         if segment.live.is_empty() {
             return fs::remove_file(segment.path);
+        }
+        if segment.first_id() < self.saved_below || segment.entry_count >= CHECKPOINT_MESSAGES_MIN {
+            self.saved_below = 0;
         }
         self.segments[content as usize].push(segment);
         Ok(())
@@ -271,9 +363,10 @@ impl AccountIndex {
     /// Rewrites a segment that is mostly dead, or merges some of similar size. Returns false if
     /// neither is due.
     pub(crate) fn compact(&mut self, content: Content) -> io::Result<bool> {
-        if self
-            .counters
-            .is_none_or(|counters| counters.copies * 2 < self.stored.len())
+        if self.comparison == Comparison::Due
+            || self
+                .counters
+                .is_none_or(|counters| counters.copies * 2 < self.stored.len())
         {
             self.reload()?;
         }

@@ -34,7 +34,11 @@ impl WordIndex {
                 if !cursor.is_reloaded || index.counters.is_none() {
                     index.reload()?;
                 }
-                index.purge()
+                let purged = index.purge()?;
+                if purged.is_none() {
+                    index.save_checkpoint();
+                }
+                Ok(purged)
             })?;
             cursor.is_reloaded = purged.is_some();
             if purged.is_none() {

@@ -62,7 +62,13 @@ impl WordIndex {
             return Ok(false);
         }
         let has_merged = self
-            .write(key, move |account| account.compact(content))
+            .write(key, move |account| {
+                let has_merged = account.compact(content)?;
+                if !has_merged && account.pending(content).is_empty() {
+                    account.save_checkpoint();
+                }
+                Ok(has_merged)
+            })
             .await?;
         Ok(has_merged || self.index_step(key, content).await?)
     }

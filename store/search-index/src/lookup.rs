@@ -14,11 +14,14 @@ use roaring::RoaringTreemap;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::{
-    Content, WordIndex, account_index::AccountIndex, host::blocking, word_index::AccountKey,
+    Content, WordIndex,
+    account_index::{AccountIndex, Comparison},
+    host::blocking,
+    word_index::AccountKey,
 };
 
 /// Time for which searches index one backlog of an account, before they leave it to the background.
-const CATCH_UP_TIME: Duration = Duration::from_secs(15);
+const CATCH_UP_TIME: Duration = Duration::from_secs(3);
 
 /// Backlog in messages up to which a request for extracted text indexes it first.
 const SHORT_BACKLOG: u64 = 32;
@@ -117,7 +120,14 @@ impl WordIndex {
     }
 }
 
-fn find(index: &AccountIndex, keywords: &[Keyword], newest: MessageId) -> io::Result<WordMatches> {
+fn find(
+    index: &mut AccountIndex,
+    keywords: &[Keyword],
+    newest: MessageId,
+) -> io::Result<WordMatches> {
+    if index.comparison == Comparison::Deferred {
+        index.comparison = Comparison::Due;
+    }
     // A follower may not have the account yet.
     let next_id = index.counters.map_or(1, |counters| counters.next_id);
     let lag = newest.0.saturating_add(1).saturating_sub(next_id);

@@ -29,6 +29,8 @@ use mailrook_store_api::AttachmentTexts;
 use roaring::RoaringTreemap;
 use serde::{Deserialize, Serialize};
 
+use crate::checkpoint::SegmentSummary;
+
 /// Version of this format and of the terms, as in the trailer.
 pub(crate) const VERSIONS: u64 = 1 | ((TERMS_VERSION as u64) << 32);
 
@@ -78,6 +80,8 @@ pub(crate) struct Segment {
     text_offsets: Vec<(u64, u64)>,
     /// ID from which the first gap of each posting list counts.
     base: u64,
+    /// Length and checksum of the entries, which identify the segment in a checkpoint.
+    entries_head: u64,
     blocks: fst::Map<Vec<u8>>,
 }
 
@@ -97,8 +101,54 @@ impl Segment {
             with_binary_parts: binary.map(|entry| entry.id).collect(),
             text_offsets: texts.collect(),
             base: base_id(&entries),
+            entries_head: file.entries_head()?.1,
             blocks,
         })
+    }
+
+    /// Opens a segment without reading its entries, if it is among `known`. Only messages in
+    /// `wanted` stay live.
+    pub(crate) fn open_known(
+        path: &Path,
+        known: &[SegmentSummary],
+        wanted: &RoaringTreemap,
+    ) -> io::Result<Option<Segment>> {
+        if known.is_empty() {
+            return Ok(None);
+        }
+        let file = SegmentFile::open(path)?;
+        let (offset, entries_head) = file.entries_head()?;
+        let Some(summary) = known.iter().find(|one| one.entries_head == entries_head) else {
+            return Ok(None);
+        };
+        let (blocks, _) = file.frame(offset + 8 + (entries_head & 0xffff_ffff))?;
+        Ok(Some(Segment {
+            path: path.to_owned(),
+            bytes: file.bytes,
+            entry_count: summary.entry_count,
+            live: &summary.live & wanted,
+            with_binary_parts: &summary.with_binary_parts & wanted,
+            text_offsets: summary.text_offsets.clone(),
+            base: summary.base,
+            entries_head,
+            blocks: fst::Map::new(blocks).map_err(|_| file.discard())?,
+        }))
+    }
+
+    pub(crate) fn summary(&self) -> SegmentSummary {
+        SegmentSummary {
+            entries_head: self.entries_head,
+            entry_count: self.entry_count,
+            base: self.base,
+            live: self.live.clone(),
+            with_binary_parts: self.with_binary_parts.clone(),
+            text_offsets: self.text_offsets.clone(),
+        }
+    }
+
+    /// ID of the first entry, live or not.
+    pub(crate) fn first_id(&self) -> u64 {
+        self.base + 1
     }
 
     /// Approximate size of this summary.
@@ -238,13 +288,19 @@ impl SegmentFile {
         })
     }
 
-    /// Returns the entries, and the offset of the FST.
-    fn entries(&self) -> io::Result<(Vec<Entry>, u64)> {
+    /// Returns the offset of the entries, and the head of their frame.
+    fn entries_head(&self) -> io::Result<(u64, u64)> {
         let trailer = self.bytes.saturating_sub(16);
         let offset = self
             .u64_at(trailer)
             .filter(|_| self.u64_at(trailer + 8) == Some(VERSIONS));
-        let (bytes, next) = self.frame(offset.ok_or_else(|| self.discard())?)?;
+        let found = offset.and_then(|offset| Some((offset, self.u64_at(offset)?)));
+        found.ok_or_else(|| self.discard())
+    }
+
+    /// Returns the entries, and the offset of the FST.
+    fn entries(&self) -> io::Result<(Vec<Entry>, u64)> {
+        let (bytes, next) = self.frame(self.entries_head()?.0)?;
         let entries = mailrook_kv::decode(&bytes).map_err(|_| self.discard())?;
         Ok((entries, next))
     }

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::{sync::Semaphore, time::Instant};
 
 use crate::{
-    account_index::{AccountIndex, numbered_entries, remove_dir},
+    account_index::{AccountIndex, Comparison, numbered_entries, remove_dir},
     erasure::ErasureCursor,
     extraction::ExtractionState,
     host::{IndexHost, Replica, blocking},
@@ -262,6 +262,9 @@ impl WordIndex {
                 is_complete = false;
             }
         }
+        if account.comparison == Comparison::Due {
+            self.note_change(key.0, key.1);
+        }
         if is_complete {
             self.0.searched.lock().remove(&key);
         }
@@ -270,7 +273,7 @@ impl WordIndex {
             _ => self.0.sizes.lock().insert(key, bytes),
         };
         let segments = account.segments.iter().flatten();
-        let weight = 1_024 + segments.map(Segment::memory_bytes).sum::<usize>();
+        let weight = 2_048 + segments.map(Segment::memory_bytes).sum::<usize>();
         u32::try_from(weight).unwrap_or(u32::MAX)
     }
 }

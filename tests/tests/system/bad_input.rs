@@ -9,7 +9,9 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use mailrook_tests::client::{Conn, Imap, Pop3, Smtp, dot_stuffed};
-use mailrook_tests::harness::{Fixture, Ports, Shared, mail, raise_file_limit};
+use mailrook_tests::harness::{
+    Fixture, Ports, Shared, http_get, mail, raise_file_limit, wait_until,
+};
 use mailrook_tests::script::Script;
 
 /// Limit of processor time for one kind of bad input.
@@ -74,6 +76,16 @@ impl Watch {
             kib <= kib_max,
             "{what} cost {kib} KiB of memory, allowed are {kib_max}"
         );
+    }
+
+    /// Removes the mail, whose indexing would otherwise count against a later input.
+    fn remove_mail(&self) {
+        let mut imap = self.fixture.client().unwrap();
+        for command in ["SELECT INBOX", "STORE 1:* +FLAGS (\\Deleted)", "EXPUNGE"] {
+            imap.ok(command).unwrap();
+        }
+        // A further change purges the expunged messages.
+        imap.append("INBOX", "", mail(1).as_bytes()).unwrap();
     }
 
     /// Checks that other clients are served while the bad ones stay connected.
@@ -412,6 +424,7 @@ fn mime_and_header_bombs_cost_bounded_cpu_and_memory() {
             watch.cheap(&format!("{name}, listed"), 2 * CPU_MS_MAX, 128 << 10);
         }
         watch.others_unharmed();
+        watch.remove_mail();
     }
 }
 
@@ -445,6 +458,15 @@ fn client_that_stops_reading_costs_bounded_memory() {
         "20 clients that do not read cost {grown} KiB"
     );
     watch.others_unharmed();
+    watch.remove_mail();
+    // Its indexing may have begun already.
+    if watch.fixture.server.node().is_some() {
+        wait_until(Duration::from_secs(120), "the word index", || {
+            http_get(watch.ports().http, "/metrics")
+                .is_ok_and(|page| page.contains("\nmailrook_word_index_backlog 0\n"))
+        })
+        .unwrap();
+    }
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Choice of the replica whose word index answers a search.
 //!
 //! Any replica will do, without a read barrier, because a reply names the messages that it covers.
-//! A request is the body of a [`StoreRequestKind::Time`], which needs no feature level: an older
-//! node ignores the body, and its reply lacks the tag.
+//! The body of a [`StoreRequestKind::WordLookup`] is an account and a [`WordRequest`]. The reply is an
+//! optional [`WordReply`].
 
 use std::{
     sync::{
@@ -17,17 +17,17 @@ use mailrook_kv::{decode, encode};
 use mailrook_search_text::Keyword;
 use mailrook_store_api::{AttachmentTexts, LocalWordIndex, WordMatches, WordReply, WordRequest};
 use mailrook_transport::LinkState;
-use mailrook_types::{AccountId, MessageId, NodeId, ShardId};
+use mailrook_types::{AccountId, Feature, MessageId, NodeId, ShardId};
 use tokio::time::timeout;
 
 use crate::{
     StoreClient,
-    wire::{self, StoreRequestKind, WORD_LOOKUP},
+    wire::{self, GroupFailure, StoreRequestKind},
 };
 
 /// Timeouts of a lookup, and of one that first indexes a backlog.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Backlog in messages above which other replicas are tried.
 const BACKLOG_MAX: u64 = 32;
@@ -58,6 +58,12 @@ impl StoreClient {
             .fetch_add(1, Ordering::Relaxed);
     }
 
+    /// True unless this node's configuration turns the index off.
+    pub(crate) fn expects_word_index(&self) -> bool {
+        self.inner.word_index.local.get().is_some()
+    }
+
+    /// Returns `None` if no replica answers.
     pub(crate) async fn find_words_now(
         &self,
         account: AccountId,
@@ -65,6 +71,10 @@ impl StoreClient {
         keywords: Vec<Keyword>,
     ) -> Option<WordMatches> {
         let shard = self.shard_of(account).await.ok()??;
+        if self.inner.groups.local_replica(shard).is_none() {
+            // Refreshes the cached feature level.
+            self.is_enabled(Feature::WordLookups).await.ok()?;
+        }
         let request = |catches_up| WordRequest::Find {
             keywords: keywords.clone(),
             newest,
@@ -101,11 +111,7 @@ impl StoreClient {
         .await;
         match reply {
             Ok(Some(WordReply::Matches(newer))) => Some(newer),
-            // Without any index, the caller learns that documents were not searched.
-            _ => found.or(Some(WordMatches {
-                extracts: self.inner.word_index.local.get().is_some(),
-                ..WordMatches::default()
-            })),
+            _ => found,
         }
     }
 
@@ -130,6 +136,9 @@ impl StoreClient {
         let connectivity = &groups.routes.connectivity;
         let own = connectivity.network.node_id();
         let mut nodes = Vec::from_iter(groups.local_replica(shard).map(|_| own));
+        if !self.has_reached(Feature::WordLookups) {
+            return nodes;
+        }
         nodes.extend(groups.remote_leader(shard));
         for node in connectivity.peers.peer_ids() {
             if node != own
@@ -151,30 +160,35 @@ impl StoreClient {
     ) -> Option<WordReply> {
         let groups = &self.inner.groups;
         if node == groups.routes.connectivity.network.node_id() {
-            let index = self.inner.word_index.local.get()?.upgrade()?;
-            return index.answer(shard, account, request).await;
+            return self.ask_local_index(shard, account, request).await;
         }
-        let body = tagged(&encode(&(account, request)));
-        let request = wire::encode_request(shard, StoreRequestKind::Time, &body);
-        decode_reply(&groups.call(node, request).await.ok()?)
+        let body = encode(&(account, request));
+        let request = wire::encode_request(shard, StoreRequestKind::WordLookup, &body);
+        let reply = groups.call(node, request).await.ok()?;
+        decode::<Option<WordReply>>(&reply).ok()?
     }
 
-    /// Answers another node's lookup.
-    pub(crate) async fn serve_word_lookup(&self, shard: ShardId, body: &[u8]) -> Option<Bytes> {
-        let body = body.strip_prefix(WORD_LOOKUP)?;
-        let (account, request) = decode::<(AccountId, WordRequest)>(body).ok()?;
+    async fn ask_local_index(
+        &self,
+        shard: ShardId,
+        account: AccountId,
+        request: WordRequest,
+    ) -> Option<WordReply> {
         let index = self.inner.word_index.local.get()?.upgrade()?;
-        let reply = index.answer(shard, account, request).await?;
-        Some(tagged(&encode(&reply)))
+        index.answer(shard, account, request).await
     }
-}
 
-fn tagged(bytes: &[u8]) -> Bytes {
-    [WORD_LOOKUP, bytes].concat().into()
-}
-
-fn decode_reply(reply: &[u8]) -> Option<WordReply> {
-    decode(reply.strip_prefix(WORD_LOOKUP)?).ok()
+    /// Answers a [`StoreRequestKind::WordLookup`].
+    pub(crate) async fn serve_word_lookup(
+        &self,
+        shard: ShardId,
+        body: &[u8],
+    ) -> Result<Bytes, GroupFailure> {
+        let (account, request) = decode::<(AccountId, WordRequest)>(body)
+            .map_err(|error| GroupFailure::Internal(error.to_string()))?;
+        let reply = self.ask_local_index(shard, account, request).await;
+        Ok(encode(&reply).into())
+    }
 }
 
 #[cfg(test)]
@@ -182,13 +196,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn word_lookup_keeps_its_encoding_and_ignores_older_nodes() {
+    fn word_lookup_keeps_its_encoding() {
+        assert_eq!(StoreRequestKind::WordLookup as u8, 9);
         let request = (AccountId(7), WordRequest::Texts(MessageId(9)));
-        assert_eq!(&tagged(&encode(&request))[..], b"words1\x07\x01\x09");
+        assert_eq!(encode(&request), [7, 1, 9]);
         let texts = WordReply::Texts(vec![(vec![2], "a".to_owned())]);
-        assert_eq!(decode_reply(b"words1\x01\x01\x01\x02\x01a"), Some(texts));
+        assert_eq!(encode(&Some(texts)), [1, 1, 1, 1, 2, 1, b'a']);
         let nothing = WordReply::Matches(WordMatches::default());
-        assert_eq!(decode_reply(b"words1\0\0\0\0\0\0"), Some(nothing));
-        assert_eq!(decode_reply(&encode(&1_800_000_000_000_i64)), None);
+        assert_eq!(encode(&Some(nothing)), [1, 0, 0, 0, 0, 0, 0]);
     }
 }

@@ -60,6 +60,57 @@ async fn lookup_after_a_crash_needs_no_body() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn checkpoint_defers_reading_old_records_until_after_a_search() {
+    let mut rig = Rig::new().await;
+    let oldest = rig.append(&message("needle", None));
+    for _ in 0..10 {
+        rig.append(&message("hay", None));
+    }
+    rig.settle().await;
+    let uids = UidSet::from_range(Uid::MIN..=Uid::MIN);
+    rig.change(AccountOperation::Remove {
+        mailbox: INBOX,
+        uids,
+    });
+    let newest = rig.append(&message("new needle", None));
+    rig.crash().await;
+    // Only a read of the old records can tell that the oldest message is gone.
+    for expected in [Some(true), None] {
+        rig.settle().await;
+        let found = rig.find("needle", false).await;
+        assert_eq!(
+            [oldest, newest].map(|id| found.decide(0, id)),
+            [expected, Some(true)]
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn checkpoint_of_another_history_is_ignored() {
+    let mut rig = Rig::new().await;
+    let empty = rig.snapshot();
+    for word in ["hay", "needle"] {
+        rig.restore(&empty, true);
+        let ids = [(); 10].map(|()| rig.append(&message(word, None)));
+        rig.crash().await;
+        let found = rig.find(word, true).await;
+        assert_eq!(ids.map(|id| found.decide(0, id)), [Some(true); 10]);
+        rig.settle().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn search_waits_briefly_and_once_for_a_slow_document() {
+    let mut rig = Rig::new().await;
+    let id = rig.append(&message("hay", Some("slow")));
+    let started = Instant::now();
+    for _ in 0..2 {
+        assert!(rig.find("slow", true).await.awaits_extraction(id));
+    }
+    assert!(started.elapsed() < Duration::from_secs(4));
+}
+
+#[tokio::test(start_paused = true)]
 async fn unreadable_message_is_left_to_the_scan() {
     let mut rig = Rig::new().await;
     let lost = rig.append(&message("lost needle", None));

@@ -76,7 +76,8 @@ async fn run_history(seed: u64) {
                 rig.erase().await;
                 assert_erased(&rig, &context);
             }
-            17..=20 => {
+            17 => rig.settle().await,
+            18..=20 => {
                 for path in rig.files() {
                     old_files.push((path.clone(), fs::read(path).unwrap()));
                 }
@@ -133,6 +134,14 @@ fn damage(rig: &Rig, random: &mut StdRng) {
 
 async fn compare(rig: &Rig, model: &Model, catches_up: bool, context: &str) {
     let mut found = rig.find(QUERY, false).await;
+    if catches_up {
+        // Checks the checkpoint, which leaves to the scan any old mail that a restore brought back.
+        let step = rig
+            .index
+            .with_account(rig.key(), |account| account.compact(Content::Words));
+        step.await.unwrap();
+        found = rig.find(QUERY, false).await;
+    }
     // A lookup can discard a damaged file after it has caught up.
     for _ in 0..5 {
         if catches_up && found.backlog > 0 {

@@ -87,6 +87,9 @@ impl IndexHost for TestHost {
 
     fn extract<'a>(&'a self, document: &'a [u8]) -> BoxFuture<'a, io::Result<String>> {
         Box::pin(async move {
+            if document.starts_with(b"DOC slow") {
+                std::future::pending::<()>().await;
+            }
             match self.is_extractor_broken.load(Relaxed) {
                 true => Err(io::Error::other("no child")),
                 false => Ok(String::from_utf8_lossy(&document[4..]).into_owned()),

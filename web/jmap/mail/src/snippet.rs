@@ -186,9 +186,9 @@ async fn snippet(
     let build =
         move |text: &SearchedText, structure: &BodyPart| builder.build(message, text, structure);
     match with_searched_text(&*methods.store, account, email, needs_body, build).await {
-        Ok(Some(snippet)) => Ok(snippet),
+        Ok(Some((snippet, _))) => Ok(snippet),
         // RFC 8621 §5: null if the server cannot determine a snippet.
-        Ok(None) | Err(StoreError::Internal(_)) => Ok(empty),
+        Ok(None) | Err(StoreError::Internal(_) | StoreError::Damaged(_)) => Ok(empty),
         Err(error) => Err(error),
     }
 }

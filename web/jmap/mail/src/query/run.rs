@@ -1,6 +1,6 @@
 //! `Email/query` (RFC 8621 §4.4).
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::AtomicBool};
 
 use mailrook_jmap::{
     Arguments, CallContext, Comparator, Filter, Invocation, MethodError, QueryArguments,
@@ -112,7 +112,7 @@ pub(super) struct FoundEmails {
     pub(super) state: String,
     /// True if changes to the result can be derived from email changes.
     pub(super) can_calculate_changes: bool,
-    /// True if some attachments could not be searched yet.
+    /// True if some attachments, or a damaged email, could not be searched yet.
     pub(super) is_indexing: bool,
     /// False if a change of one email can add, remove or move another one.
     pub(super) is_by_email: bool,
@@ -166,6 +166,7 @@ impl EmailSearch<'_> {
                 account: account.id,
                 filter: Arc::new(filter),
                 words,
+                is_incomplete: AtomicBool::new(false),
             };
             found.is_indexing = scan.awaits_extraction(&candidates);
             // If the messages still have to be sorted, the search cannot stop early.
@@ -174,6 +175,7 @@ impl EmailSearch<'_> {
                 .keep_matches(&scan, candidates, wanted)
                 .await
                 .map_err(store_error)?;
+            found.is_indexing |= scan.is_incomplete.into_inner();
         }
         if !is_in_order {
             let sorted = order

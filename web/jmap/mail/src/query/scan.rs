@@ -2,7 +2,13 @@
 //! read the text of unindexed emails and of the candidates for a phrase. The store's `message_scan`
 //! runs the others.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_search::{MatchResult, MessageMatcher};
@@ -43,6 +49,8 @@ pub(crate) struct EmailScan<'s> {
     pub(crate) filter: Arc<EmailFilter>,
     /// Reply of the word index. It also covers emails that the user cannot read.
     pub(crate) words: WordMatches,
+    /// True once some text that a test needed was unavailable.
+    pub(crate) is_incomplete: AtomicBool,
 }
 
 /// Filter with the rows of one page of candidates.
@@ -144,7 +152,23 @@ impl EmailScan<'_> {
             filter.test_text(text, &row, &mut results);
             (at, results)
         };
-        with_searched_text(self.store, self.account, email, needs_body, test).await
+        self.accept(with_searched_text(self.store, self.account, email, needs_body, test).await)
+    }
+
+    /// Notes any text that a read lacks. A damaged email is never indexed, so its error would fail
+    /// every search of the account.
+    fn accept<T>(
+        &self,
+        read: Result<Option<(T, bool)>, StoreError>,
+    ) -> Result<Option<T>, StoreError> {
+        let (tested, lacks_text) = match read {
+            Ok(Some((tested, lacks_documents))) => (Some(tested), lacks_documents),
+            Ok(None) => (None, false),
+            Err(StoreError::Damaged(_)) => (None, true),
+            Err(error) => return Err(error),
+        };
+        self.is_incomplete.fetch_or(lacks_text, Ordering::Relaxed);
+        Ok(tested)
     }
 }
 
@@ -221,6 +245,7 @@ mod tests {
             store: &rig.store,
             account: AccountId(1),
             filter: Arc::new(filter),
+            is_incomplete: AtomicBool::new(false),
             words: WordMatches {
                 indexed: set(&all[..3]),
                 extracts: true,
@@ -238,5 +263,14 @@ mod tests {
         assert_eq!(scan.decide(&all).await.unwrap(), [true, false, false, true]);
         assert_eq!(scan.preselect(&all).len(), 3);
         assert!(scan.awaits_extraction(&all) && !scan.awaits_extraction(&all[..3]));
+
+        assert!(!scan.is_incomplete.load(Ordering::Relaxed));
+        for read in [
+            Ok(Some(((), true))),
+            Err(StoreError::Damaged(String::new())),
+        ] {
+            scan.accept(read).unwrap();
+            assert!(scan.is_incomplete.swap(false, Ordering::Relaxed));
+        }
     }
 }
