@@ -38,7 +38,7 @@ fn start(cluster: &mut Cluster, node: usize, config: &Path) -> io::Result<Mover>
 }
 
 #[test]
-#[ignore = "needs --long"]
+#[ignore = "needs --system"]
 fn keepalived_moves_virtual_ips_off_failed_nodes() {
     let _turn = alone();
     leave_nodes_that_fail(|cluster, node| {

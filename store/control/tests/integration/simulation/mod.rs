@@ -254,7 +254,7 @@ fn forgetting_the_operation_id_is_caught() {
 }
 
 #[test]
-#[ignore = "needs --long"]
+#[ignore = "needs --system"]
 fn reading_without_a_barrier_is_caught() {
     let injected_fault = Some(FaultInjection::ReadWithoutBarrier);
     caught(injected_fault, Retry::Never, 1, "reads_are_linearizable");
