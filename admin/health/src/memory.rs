@@ -161,7 +161,7 @@ fn refusal_problem(
         MemoryUse::Queue => ("Deliveries from the queue", None),
         MemoryUse::Search => ("Searches", None),
         // The client is served anyway.
-        MemoryUse::ReadAhead => return None,
+        MemoryUse::ReadAhead | MemoryUse::Extraction => return None,
     };
     let mut remedy = match (cap, config.memory.budget) {
         (Some((table, cap)), _) if cap < config.message_memory() => {

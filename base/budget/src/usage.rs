@@ -19,17 +19,20 @@ pub enum MemoryUse {
     Search,
     /// Bodies that are read before a client needs them.
     ReadAhead,
+    /// An attachment, and the process that extracts its text.
+    Extraction,
 }
 
 impl MemoryUse {
     /// All uses, in the order of their declaration.
-    pub const ALL: [MemoryUse; 6] = [
+    pub const ALL: [MemoryUse; 7] = [
         MemoryUse::Smtp,
         MemoryUse::Imap,
         MemoryUse::Jmap,
         MemoryUse::Queue,
         MemoryUse::Search,
         MemoryUse::ReadAhead,
+        MemoryUse::Extraction,
     ];
 
     /// Name in reports and metrics.
@@ -41,6 +44,7 @@ impl MemoryUse {
             MemoryUse::Queue => "queue",
             MemoryUse::Search => "search",
             MemoryUse::ReadAhead => "read_ahead",
+            MemoryUse::Extraction => "extraction",
         }
     }
 }

@@ -15,10 +15,10 @@ pub fn install_budget(bytes: u64) {
     BUDGET.get_or_init(|| bytes);
 }
 
-/// Memory of the process that extracts a document's text, in bytes. Like other working memory, it is
-/// outside the budget: by default, a third of what the budget leaves.
+/// Memory of the process that extracts a document's text, in bytes. It is reserved in the pool for
+/// messages while the process runs.
 pub fn extraction_bytes() -> u64 {
-    (BUDGET.get().copied().unwrap_or(u64::MAX) / 5).clamp(64 << 20, 256 << 20)
+    (MemoryShare::Messages.bytes() / 3).clamp(64 << 20, 256 << 20)
 }
 
 struct Rule {

@@ -2,8 +2,13 @@
 
 use std::{
     fs::{self, File},
-    os::unix::process::ExitStatusExt,
+    io::Read,
+    os::{
+        fd::OwnedFd,
+        unix::{net::UnixStream, process::ExitStatusExt},
+    },
     process::{Command, Stdio},
+    time::Duration,
 };
 
 use rustix::process::{Pid, Signal, getpriority_process};
@@ -56,4 +61,22 @@ fn extraction_yields_to_the_server_and_ends_without_it() {
     drop(child.stdin.take());
     let output = child.wait_with_output().unwrap();
     assert!(!output.status.success() && output.stdout.is_empty());
+}
+
+#[test]
+fn extraction_closes_inherited_files_before_it_reads_the_document() {
+    let (mut ours, inherited) = UnixStream::pair().unwrap();
+    ours.set_read_timeout(Some(Duration::from_secs(30)))
+        .unwrap();
+    let script = r#"exec "$0" extract-text 1 16000000 20 7>&1 >/dev/null 2>&1"#;
+    let mut child = Command::new("/bin/sh")
+        .args(["-c", script, PROGRAM])
+        .stdin(Stdio::piped())
+        .stdout(OwnedFd::from(inherited))
+        .spawn()
+        .unwrap();
+    let is_closed = ours.read_to_end(&mut Vec::new()).is_ok();
+    child.kill().unwrap();
+    assert_eq!(child.wait().unwrap().signal(), Some(Signal::KILL.as_raw()));
+    assert!(is_closed);
 }

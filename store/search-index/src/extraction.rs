@@ -12,9 +12,12 @@ use std::{
 use mailrook_cache::Cache;
 use mailrook_mime::decode_transfer;
 use mailrook_search_text::{SearchedText, binary_parts};
-use mailrook_store_api::AttachmentTexts;
+use mailrook_store_api::{AttachmentTexts, budget::MemoryUse};
 use mailrook_types::{BlobHash, BodyPart, ShardId};
-use tokio::{sync::Mutex, time::Instant};
+use tokio::{
+    sync::Mutex,
+    time::{Instant, timeout},
+};
 
 use crate::{
     Content, WordIndex,
@@ -37,6 +40,9 @@ const SNIFFED_BYTES: u32 = 4 << 10;
 
 /// Encoded size above which a part is not read: 32 MiB in base64.
 const PART_BYTES_MAX: u32 = 44 << 20;
+
+/// Interval at which an extraction checks whether a request is waiting for memory.
+const YIELD_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) struct ExtractionState {
     /// Held while a document is in memory.
@@ -145,15 +151,31 @@ impl WordIndex {
         }
         let state = &self.0.extraction;
         let _turn = state.turn.lock().await;
-        let mut memory = self.reserve(2 * u64::from(size)).await?;
+        // Until the child starts, its memory covers the encoded copy.
+        let bytes = u64::from(size) + mailrook_sizing::extraction_bytes();
+        let _memory = self.reserve(MemoryUse::Extraction, bytes).await?;
         let (document, digest) = self.read_part(shard, hash, part, size).await?;
-        memory.shrink_to(document.len() as u64);
         if let Some(text) = state.recent.get(&digest) {
             return Ok(text.to_string());
         }
-        let text = self.0.host.extract(&document).await?;
+        let text = self.extract_or_yield(&document).await?;
         state.recent.insert(digest, text.as_str().into());
         Ok(text)
+    }
+
+    /// Cancels the extraction if a request waits for memory, so that no document delays mail.
+    async fn extract_or_yield(&self, document: &[u8]) -> io::Result<String> {
+        let mut extraction = self.0.host.extract(document);
+        loop {
+            if let Ok(result) = timeout(YIELD_INTERVAL, &mut extraction).await {
+                return result;
+            }
+            if self.0.host.memory_pool().usage().waiting > 0 {
+                return Err(io::Error::other(
+                    "messages in transit need the memory for text extraction",
+                ));
+            }
+        }
     }
 
     /// Decodes the first `size` bytes of a part. Returns the result and its digest.

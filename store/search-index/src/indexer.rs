@@ -96,7 +96,7 @@ impl WordIndex {
         let permit = Arc::clone(&self.0.writers).acquire_owned().await;
         let held = (
             permit.map_err(io::Error::other)?,
-            self.reserve(WRITER_BYTES).await?,
+            self.reserve(MemoryUse::Search, WRITER_BYTES).await?,
         );
         self.with_account(key, move |account| {
             let _held = &held;
@@ -106,12 +106,15 @@ impl WordIndex {
     }
 
     /// Polls for memory. A waiting request would delay deliveries, and could evict an upload.
-    pub(crate) async fn reserve(&self, bytes: u64) -> io::Result<Reservation> {
+    pub(crate) async fn reserve(
+        &self,
+        memory_use: MemoryUse,
+        bytes: u64,
+    ) -> io::Result<Reservation> {
         let pool = self.0.host.memory_pool();
         let started = Instant::now();
         while started.elapsed() < PAUSE_MAX {
-            if let Some(memory) = pool.try_reserve(MemoryUse::Search, ResourceOwner::Server, bytes)
-            {
+            if let Some(memory) = pool.try_reserve(memory_use, ResourceOwner::Server, bytes) {
                 return Ok(memory);
             }
             sleep(QUIET_TIME).await;

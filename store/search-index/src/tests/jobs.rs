@@ -3,11 +3,12 @@
 use std::{fs, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use mailrook_mailbox::{AccountAdminOperation, AccountOperation};
+use mailrook_store_api::budget::{MemoryUse, ResourceOwner};
 use mailrook_types::{AccountId, ShardId, Uid, UidSet};
 use tokio::time::{Instant, sleep};
 
 use super::rig::{INBOX, Rig, message};
-use crate::{Content, segment::Segment, work_queue::WorkQueue};
+use crate::{Content, IndexHost, segment::Segment, work_queue::WorkQueue};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -108,6 +109,26 @@ async fn search_waits_briefly_and_once_for_a_slow_document() {
         assert!(rig.find("slow", true).await.awaits_extraction(id));
     }
     assert!(started.elapsed() < Duration::from_secs(4));
+}
+
+#[tokio::test(start_paused = true)]
+async fn extraction_reserves_its_memory_and_yields_it_to_mail() {
+    let mut rig = Rig::new().await;
+    start_jobs(&rig);
+    rig.append(&message("hay", Some("slow")));
+    let pool = rig.host.memory_pool();
+    let reserved = || pool.usage().uses[MemoryUse::Extraction as usize].used;
+    // The second round shows that the document is retried.
+    for _ in 0..2 {
+        sleep(MINUTE).await;
+        assert!(reserved() > mailrook_sizing::extraction_bytes());
+        let started = Instant::now();
+        let delivery = pool.reserve(MemoryUse::Smtp, ResourceOwner::Server, pool.usage().total);
+        let _memory = delivery.await.unwrap();
+        assert!(started.elapsed() <= Duration::from_secs(1));
+        sleep(MINUTE).await;
+        assert_eq!(reserved(), 0);
+    }
 }
 
 #[tokio::test(start_paused = true)]
