@@ -15,7 +15,7 @@ use tokio::{
 
 use crate::{
     MemoryPool,
-    MemoryUse::{self, Imap, Jmap, Queue, ReadAhead, Search, Smtp},
+    MemoryUse::{self, Extraction, Imap, Jmap, Queue, ReadAhead, Search, Smtp},
     OutOfMemory, Reservation,
     ResourceOwner::Account,
     UploadBuffer,
@@ -289,7 +289,7 @@ async fn random_request(pool: MemoryPool, in_use: Arc<AtomicU64>, seed: u64, mut
             Smtp | Imap => return Some((client.upload(&pool).await.ok()?, 2 * len)),
             ReadAhead => return Some((pool.try_reserve_optional(ReadAhead, owner, len)?, len)),
             Jmap => body.try_push(&PIECE).ok()?,
-            Queue | Search => {}
+            Queue | Search | Extraction => {}
         }
         let _body = body.into_parts();
         // Only a deadlock could make this fail.
