@@ -14,7 +14,7 @@ use crate::{
     TrainingVerdict, VerdictSource,
     action_queue::{ActionKind, QueuedAction},
     dispatch::{RETRY_DELAYS, RecordedVerdict, retry},
-    mailbox_role::{MailboxRole, MailboxRoles, read_roles},
+    mailbox_role::{MailboxRoles, read_roles},
     reuploads,
     stored_message::{Location, StoredMessage, find_messages},
     trainer::TrainerState,
@@ -129,7 +129,8 @@ impl ActionBatch<'_> {
         let roles = self.roles().await?;
         let mut intents = Vec::new();
         for action in &self.actions {
-            intents.extend(intent_of(action, &roles).map(|intent| (intent, action.location)));
+            let intent = action.kind.intent(action.location.0, &roles);
+            intents.extend(intent.map(|intent| (intent, action.location)));
         }
         let has_guesses = intents.iter().any(|(intent, _)| *intent == Intent::Keep);
         if has_guesses && !self.state.model.wants_guesses(self.account).await {
@@ -217,19 +218,5 @@ impl ActionBatch<'_> {
             verdicts.extend(read.into_iter().flatten());
         }
         Ok(verdicts)
-    }
-}
-
-fn intent_of(action: &QueuedAction, roles: &MailboxRoles) -> Option<Intent> {
-    let role = *roles.get(&action.location.0)?;
-    match action.kind {
-        ActionKind::Appended if role == MailboxRole::Ordinary => Some(Intent::Reupload),
-        ActionKind::Appended => (role == MailboxRole::Junk).then_some(Intent::Report),
-        ActionKind::Marked(intent) => intent.in_mailbox(role),
-        ActionKind::Copied { from, is_bulk } => {
-            // The source may have been deleted once it was empty.
-            let from = roles.get(&from.0).copied().unwrap_or(MailboxRole::Trash);
-            Intent::of_move(from, role).filter(|intent| !is_bulk || *intent != Intent::Keep)
-        }
     }
 }

@@ -1,11 +1,20 @@
 //! Bounded queue of users' actions. Accounts take turns, and only one worker at a time has an
-//! account, so that its actions apply in order.
+//! account, so that its actions apply in order. An account without urgent actions *lingers* before
+//! its turn, without a worker, so that a busy client causes few batches.
 
-use std::collections::{HashMap, VecDeque};
+use std::{
+    collections::{BTreeSet, HashMap, VecDeque},
+    time::Duration,
+};
 
 use mailrook_types::{AccountId, MailboxId};
+use tokio::time::Instant;
 
-use crate::{stored_message::Location, user_action::Intent};
+use crate::{
+    mailbox_role::{MailboxRole, MailboxRoles},
+    stored_message::Location,
+    user_action::Intent,
+};
 
 /// Capacity, in messages of 40 bytes.
 const QUEUE_MAX: usize = 200_000;
@@ -16,12 +25,28 @@ const QUEUED_PER_ACCOUNT_MAX: usize = 20_000;
 /// Messages per turn. They share their round trips to the store.
 const MESSAGES_PER_TURN: usize = 100;
 
+/// Times for which [`Urgency::Upload`] and [`Urgency::Routine`] wait for more actions.
+const UPLOAD_LINGER: Duration = Duration::from_millis(200);
+const ROUTINE_LINGER: Duration = Duration::from_secs(1);
+
+/// Priority of an action, from the highest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Urgency {
+    /// A possible verdict, which does not linger.
+    Urgent,
+    /// Rarely a verdict, but only the store can tell.
+    Upload,
+    /// At most a guess.
+    Routine,
+}
+
 /// Action on one message.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct QueuedAction {
     /// Location after the action.
     pub(crate) location: Location,
     pub(crate) kind: ActionKind,
+    pub(crate) urgency: Urgency,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,9 +61,46 @@ pub(crate) enum ActionKind {
 }
 
 impl ActionKind {
-    /// True for the frequent actions, which are rarely verdicts. They may wait for a fuller batch,
-    /// and get only half of the queue.
-    pub(crate) fn is_routine(self) -> bool {
+    /// Meaning of the action on a message that is in `mailbox` now.
+    pub(crate) fn intent(self, mailbox: MailboxId, roles: &MailboxRoles) -> Option<Intent> {
+        let role = *roles.get(&mailbox)?;
+        match self {
+            ActionKind::Appended if role == MailboxRole::Ordinary => Some(Intent::Reupload),
+            ActionKind::Appended => (role == MailboxRole::Junk).then_some(Intent::Report),
+            ActionKind::Marked(intent) => intent.in_mailbox(role),
+            ActionKind::Copied { from, is_bulk } => {
+                // The source may have been deleted once it was empty.
+                let from = roles.get(&from.0).copied().unwrap_or(MailboxRole::Trash);
+                Intent::of_move(from, role).filter(|intent| !is_bulk || *intent != Intent::Keep)
+            }
+        }
+    }
+
+    /// Classifies the action by the cached roles. A move between unknown mailboxes is urgent.
+    pub(crate) fn urgency(self, mailbox: MailboxId, roles: Option<&MailboxRoles>) -> Urgency {
+        use MailboxRole::{Junk, Ordinary};
+        let role = |id: MailboxId| roles.and_then(|roles| roles.get(&id).copied());
+        match self {
+            ActionKind::Marked(Intent::Keep) => Urgency::Routine,
+            ActionKind::Marked(_) => Urgency::Urgent,
+            ActionKind::Appended => match role(mailbox) {
+                Some(Junk) => Urgency::Urgent,
+                Some(Ordinary) | None => Urgency::Upload,
+                Some(_) => Urgency::Routine,
+            },
+            ActionKind::Copied { from, .. } => match role(from.0).zip(role(mailbox)) {
+                // An upload to Junk may still be queued, and must find its message.
+                None | Some((Junk, _)) => Urgency::Urgent,
+                Some((from, to)) => match Intent::of_move(from, to) {
+                    None | Some(Intent::Keep) => Urgency::Routine,
+                    Some(_) => Urgency::Urgent,
+                },
+            },
+        }
+    }
+
+    /// True for actions that get only half of the queue. Verdicts need moves to find their messages.
+    fn is_expendable(self) -> bool {
         matches!(
             self,
             ActionKind::Appended | ActionKind::Marked(Intent::Keep)
@@ -48,9 +110,12 @@ impl ActionKind {
 
 #[derive(Debug, Default)]
 pub(crate) struct ActionQueue {
-    /// Accounts that wait for a turn, or have one.
+    /// Accounts that linger, wait for a turn, or have one.
     accounts: HashMap<AccountId, VecDeque<QueuedAction>>,
     waiting: VecDeque<AccountId>,
+    /// Deadlines of the lingering accounts: by account, and in order.
+    lingering: HashMap<AccountId, Instant>,
+    deadlines: BTreeSet<(Instant, AccountId)>,
     /// Batches that are being applied.
     taken: HashMap<AccountId, Vec<QueuedAction>>,
     len: usize,
@@ -59,17 +124,48 @@ pub(crate) struct ActionQueue {
 impl ActionQueue {
     /// Returns false if there is no room.
     pub(crate) fn push(&mut self, account: AccountId, action: QueuedAction) -> bool {
-        let divisor = if action.kind.is_routine() { 2 } else { 1 };
+        let divisor = if action.kind.is_expendable() { 2 } else { 1 };
         let own = self.accounts.get(&account).map(VecDeque::len);
         if self.len >= QUEUE_MAX / divisor || own >= Some(QUEUED_PER_ACCOUNT_MAX / divisor) {
             return false;
         }
-        if own.is_none() {
-            self.waiting.push_back(account);
-        }
         self.accounts.entry(account).or_default().push_back(action);
         self.len += 1;
+        if own.is_none() || self.lingering.contains_key(&account) {
+            self.schedule(account, action.urgency);
+        }
         true
+    }
+
+    /// Sets or advances the next turn of an account that neither waits for one nor has one.
+    fn schedule(&mut self, account: AccountId, urgency: Urgency) {
+        let earlier = self.lingering.remove(&account);
+        if let Some(earlier) = earlier {
+            self.deadlines.remove(&(earlier, account));
+        }
+        let has_room = self.accounts.get(&account).map_or(0, VecDeque::len) < MESSAGES_PER_TURN;
+        let deadline = match urgency {
+            Urgency::Upload if has_room => Instant::now() + UPLOAD_LINGER,
+            Urgency::Routine if has_room => Instant::now() + ROUTINE_LINGER,
+            _ => return self.waiting.push_back(account),
+        };
+        let deadline = earlier.unwrap_or(deadline).min(deadline);
+        self.lingering.insert(account, deadline);
+        self.deadlines.insert((deadline, account));
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
+        self.deadlines.first().map(|first| first.0)
+    }
+
+    pub(crate) fn end_lingering(&mut self) {
+        self.release(Instant::now() + ROUTINE_LINGER);
+    }
+
+    fn release(&mut self, until: Instant) {
+        while let Some(&(_, account)) = self.deadlines.first().filter(|first| first.0 <= until) {
+            self.schedule(account, Urgency::Urgent);
+        }
     }
 
     pub(crate) fn has_waiting(&self) -> bool {
@@ -77,14 +173,8 @@ impl ActionQueue {
     }
 
     pub(crate) fn begin_turn(&mut self) -> Option<AccountId> {
+        self.release(Instant::now());
         self.waiting.pop_front()
-    }
-
-    /// True if waiting for more actions of the account would delay nothing urgent.
-    pub(crate) fn may_linger(&self, account: AccountId) -> bool {
-        self.waiting.is_empty()
-            && self.actions(account).nth(MESSAGES_PER_TURN).is_none()
-            && self.actions(account).all(|action| action.kind.is_routine())
     }
 
     pub(crate) fn take_batch(&mut self, account: AccountId) -> Vec<QueuedAction> {
@@ -101,15 +191,21 @@ impl ActionQueue {
     /// True if a possible verdict has yet to read a message in `mailbox`, or without one, in any.
     pub(crate) fn needs_messages(&self, account: AccountId, mailbox: Option<MailboxId>) -> bool {
         let taken = self.taken.get(&account).into_iter().flatten();
-        taken.chain(self.actions(account)).any(|action| {
-            !action.kind.is_routine() && mailbox.is_none_or(|id| id == action.location.0)
-        })
+        let is_urgent = |action: &QueuedAction| action.urgency == Urgency::Urgent;
+        // A later move may have taken the verdict's message along.
+        taken
+            .chain(self.actions(account))
+            .skip_while(|action| !is_urgent(action))
+            .filter(|action| is_urgent(action) || matches!(action.kind, ActionKind::Copied { .. }))
+            .any(|action| mailbox.is_none_or(|id| id == action.location.0))
     }
 
     pub(crate) fn end_turn(&mut self, account: AccountId) {
         self.taken.remove(&account);
-        if self.actions(account).next().is_some() {
-            self.waiting.push_back(account);
+        let next_batch = self.actions(account).take(MESSAGES_PER_TURN);
+        let urgency = next_batch.map(|action| action.urgency).min();
+        if let Some(urgency) = urgency {
+            self.schedule(account, urgency);
         } else {
             self.accounts.remove(&account);
         }
@@ -137,6 +233,7 @@ mod tests {
         let action = |intent| QueuedAction {
             location: (MailboxId(1), Uid::MIN),
             kind: ActionKind::Marked(intent),
+            urgency: ActionKind::Marked(intent).urgency(MailboxId(1), None),
         };
         while queue.push(busy, action(Intent::Keep)) {}
         assert_eq!(queue.len, QUEUED_PER_ACCOUNT_MAX / 2);

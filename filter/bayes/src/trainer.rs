@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
     task::JoinSet,
-    time::{sleep, timeout},
+    time::{sleep, timeout, timeout_at},
 };
 
 use crate::{
@@ -35,15 +35,12 @@ const MESSAGES_PER_ACTION_MAX: usize = 10_000;
 /// Maximum guesses per move. A user who files more at once is cleaning up.
 const GUESSES_PER_ACTION_MAX: usize = 1_000;
 
-/// Time for which routine actions wait for more, so that a busy client causes few batches.
-const LINGER: Duration = Duration::from_millis(200);
-
 /// Time for which the roles of an account's mailboxes are cached, so that a series of commands
 /// reads them once.
 const ROLES_TTL: Duration = Duration::from_secs(2);
 
 /// Capacity of the cache of roles, in accounts.
-const ROLES_MAX: u64 = 100;
+const ROLES_MAX: u64 = 1_000;
 
 /// Time that queued actions get at shutdown, and the interval at which they are looked for.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -75,10 +72,8 @@ pub(crate) struct TrainerState {
     pub(crate) kept_mail: KeptMail,
     pub(crate) roles: Cache<AccountId, Arc<MailboxRoles>>,
     pub(crate) queue: Mutex<ActionQueue>,
-    /// Signals that an account waits for a turn.
+    /// Signals that an account waits for a turn, or that a deadline needs a timer.
     waiting: Notify,
-    /// Signals an action that must not linger.
-    urgent: Notify,
     turn_ended: Notify,
 }
 
@@ -109,7 +104,6 @@ impl JunkTrainer {
                 .build(),
             queue: Mutex::default(),
             waiting: Notify::new(),
-            urgent: Notify::new(),
             turn_ended: Notify::new(),
         });
         let mut tasks = JoinSet::new();
@@ -171,7 +165,8 @@ impl JunkTrainer {
     /// Waits until no action is queued or being applied.
     pub async fn flush(&self) {
         while !self.is_idle() {
-            self.state.urgent.notify_waiters();
+            self.state.queue.lock().end_lingering();
+            self.state.waiting.notify_one();
             sleep(FLUSH_POLL).await;
         }
     }
@@ -195,23 +190,24 @@ impl JunkTrainer {
         uids: &UidSet,
         kinds: impl Iterator<Item = ActionKind>,
     ) {
-        let mut is_urgent = false;
+        let roles = self.state.roles.get(&account);
         let mut queue = self.state.queue.lock();
+        let deadline = queue.next_deadline();
         for (uid, kind) in uids.iter().zip(kinds).take(MESSAGES_PER_ACTION_MAX) {
-            let location = (mailbox, uid);
-            if !queue.push(account, QueuedAction { location, kind }) {
+            let action = QueuedAction {
+                location: (mailbox, uid),
+                kind,
+                urgency: kind.urgency(mailbox, roles.as_deref()),
+            };
+            if !queue.push(account, action) {
                 tracing::debug!(%account, "the training queue is full; skipping a user action");
                 break;
             }
-            is_urgent |= !kind.is_routine();
         }
-        let needs_worker = queue.has_waiting();
+        let needs_worker = queue.has_waiting() || queue.next_deadline() != deadline;
         drop(queue);
         if needs_worker {
             self.state.waiting.notify_one();
-        }
-        if is_urgent {
-            self.state.urgent.notify_waiters();
         }
     }
 }
@@ -223,18 +219,35 @@ impl fmt::Debug for JunkTrainer {
 }
 
 impl TrainerState {
+    async fn next_turn(&self) -> AccountId {
+        loop {
+            let (turn, has_more, deadline) = {
+                let mut queue = self.queue.lock();
+                (
+                    queue.begin_turn(),
+                    queue.has_waiting(),
+                    queue.next_deadline(),
+                )
+            };
+            match (turn, deadline) {
+                (Some(account), _) => {
+                    // This worker may have had the only timer.
+                    if has_more || deadline.is_some() {
+                        self.waiting.notify_one();
+                    }
+                    return account;
+                }
+                (None, Some(deadline)) => {
+                    let _ = timeout_at(deadline, self.waiting.notified()).await;
+                }
+                (None, None) => self.waiting.notified().await,
+            }
+        }
+    }
+
     async fn work(self: Arc<TrainerState>) {
         loop {
-            let turn = self.queue.lock().begin_turn();
-            let Some(account) = turn else {
-                self.waiting.notified().await;
-                continue;
-            };
-            let urgent = self.urgent.notified();
-            let may_linger = self.queue.lock().may_linger(account);
-            if may_linger {
-                let _ = timeout(LINGER, urgent).await;
-            }
+            let account = self.next_turn().await;
             let actions = self.queue.lock().take_batch(account);
             let batch = ActionBatch {
                 state: &self,

@@ -44,7 +44,18 @@ impl VerdictSink for Recorder {
     }
 }
 
+async fn add_account(cluster: &MemoryCluster, number: u64) -> AccountId {
+    let new = meta_command::add_account(NewAccount {
+        address: Address::parse(&format!("user{number}@example.test")).unwrap(),
+        credential: None,
+        quota_storage_bytes: None,
+        quota_messages: None,
+    });
+    cluster.write(new).await.unwrap().unwrap().id
+}
+
 struct Rig {
+    cluster: MemoryCluster,
     store: Arc<dyn Mailstore>,
     model: Arc<JunkClassifier>,
     trainer: JunkTrainer,
@@ -57,19 +68,14 @@ impl Rig {
         let cluster = MemoryCluster::new();
         let domain = meta_command::add_domain(Domain::parse("example.test").unwrap());
         cluster.write(domain).await.unwrap().unwrap();
-        let new = meta_command::add_account(NewAccount {
-            address: Address::parse("a@example.test").unwrap(),
-            credential: None,
-            quota_storage_bytes: None,
-            quota_messages: None,
-        });
-        let account = cluster.write(new).await.unwrap().unwrap().id;
+        let account = add_account(&cluster, 0).await;
         let model = JunkClassifier::new(Arc::new(cluster.clone()));
-        let store: Arc<dyn Mailstore> = Arc::new(cluster);
+        let store: Arc<dyn Mailstore> = Arc::new(cluster.clone());
         let sink = Arc::new(Recorder::default());
         model.add_sink(Arc::clone(&sink) as _);
         Rig {
             trainer: JunkTrainer::with_ham_delay(Arc::clone(&model), Arc::clone(&store), delay),
+            cluster,
             store,
             model,
             sink,
@@ -272,4 +278,63 @@ async fn expunge_waits_only_for_reports_in_its_mailbox() {
         rig.trainer.before_expunge(rig.account, Some(mailbox)).await;
         assert_eq!(rig.sink.heard.lock().len(), heard);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn busy_accounts_cost_a_few_queries_each() {
+    const ACCOUNTS: u64 = 12;
+    let mut rig = Rig::new(Some(HOUR)).await;
+    let mut users = Vec::new();
+    for number in 1..=ACCOUNTS {
+        rig.account = add_account(&rig.cluster, number).await;
+        let read = rig.add_read("INBOX", "Subject: read").await;
+        let old = rig.add("INBOX", "Subject: filed", 1).await;
+        let filed = rig.move_unrecorded(&old, "Archive").await;
+        users.push((rig.account, read, old, filed));
+    }
+    rig.trainer.flush().await;
+    let before = rig.cluster.mail_queries();
+    for _ in 0..30 {
+        for (account, read, old, filed) in &users {
+            rig.account = *account;
+            rig.record(read, UserMailAction::Appended);
+            rig.record(read, UserMailAction::Read);
+            rig.record_move(old, filed);
+            rig.trainer.before_expunge(*account, None).await;
+        }
+        sleep(Duration::from_millis(5)).await;
+    }
+    sleep(Duration::from_secs(2)).await;
+    assert!(rig.trainer.is_idle());
+    // One per mailbox, and three more whenever the roles expire, which they do in real time.
+    let queries = rig.cluster.mail_queries() - before;
+    assert!((ACCOUNTS..=8 * ACCOUNTS).contains(&queries), "{queries}");
+    assert_eq!(rig.learnt(2 * HOUR).await, (0, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn reports_and_rescues_do_not_linger_behind_guesses() {
+    let rig = Rig::new(Some(HOUR)).await;
+    let mut message = rig.add_read("INBOX", "Subject: mistake").await;
+    for (mailbox, heard) in [("Junk", 1), ("INBOX", 2)] {
+        rig.trainer.flush().await;
+        rig.add_read("INBOX", "Subject: other").await;
+        message = rig.move_to(&message, mailbox).await;
+        sleep(Duration::from_millis(50)).await;
+        assert_eq!(rig.sink.heard.lock().len(), heard);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn expunge_waits_for_a_report_whose_message_has_moved_on() {
+    let rig = Rig::new(Some(HOUR)).await;
+    let spam = rig.add_read("INBOX", "Subject: spam").await;
+    rig.trainer.flush().await;
+    let deleted = rig.move_unrecorded(&spam, "Trash").await;
+    rig.mark(&spam, FlagUpdate::Add, "$Junk");
+    rig.record_move(&spam, &deleted);
+    rig.trainer
+        .before_expunge(rig.account, Some(deleted.0))
+        .await;
+    assert_eq!(*rig.sink.heard.lock(), [(USER, None, JUNK)]);
 }
