@@ -198,7 +198,7 @@ fn sieve_capabilities(methods: Arc<SieveMethods>) -> [JmapCapability; 3] {
             uri: FILTERS_CAPABILITY,
             properties: json!({}),
             account_properties: methods.filters_account_properties(),
-            data_types: &["Forwarding"],
+            data_types: &["Forwarding", "SavedSearch"],
             polled_types: &["Forwarding"],
             methods,
         },

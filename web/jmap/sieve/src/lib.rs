@@ -1,5 +1,5 @@
 //! JMAP for Sieve scripts (RFC 9661) and the vacation response (RFC 8621 §8), and Mailrook's own
-//! capability for forwarding and for applying a script to a mailbox (`docs/reference/jmap.md`).
+//! capability for forwarding, saved searches and applying a script to a mailbox (`docs/reference/jmap.md`).
 //!
 //! [`SieveMethods`] implements the methods over [`SieveStore`], which validates and stores
 //! everything. [`ScriptBlobs`] makes the scripts' texts readable as blobs.
@@ -11,6 +11,7 @@ mod blobs;
 mod error;
 mod forwarding;
 mod properties;
+mod saved_search;
 mod script;
 mod script_set;
 mod singleton;
@@ -39,7 +40,7 @@ pub use blobs::ScriptBlobs;
 pub const SIEVE_CAPABILITY: &str = "urn:ietf:params:jmap:sieve";
 /// Capability of `VacationResponse` (RFC 8621 §1.3.3).
 pub const VACATION_CAPABILITY: &str = "urn:ietf:params:jmap:vacationresponse";
-/// Capability of `Forwarding` and `SieveScript/apply`.
+/// Capability of `Forwarding`, `SavedSearch` and `SieveScript/apply`.
 pub const FILTERS_CAPABILITY: &str = "urn:mailrook:jmap:filters";
 
 /// Dependencies of [`SieveMethods`].
@@ -56,7 +57,7 @@ pub struct SieveServices {
     pub blobs: Arc<MailMethods>,
 }
 
-/// Methods of `SieveScript`, `VacationResponse` and `Forwarding`.
+/// Methods of `SieveScript`, `VacationResponse`, `Forwarding` and `SavedSearch`.
 pub struct SieveMethods {
     services: SieveServices,
     namespaces: NamespaceCache,
@@ -127,6 +128,8 @@ impl Methods for SieveMethods {
                 }
                 "Forwarding/get" => singleton::get::<Forwarding>(sieve, arguments, context).await,
                 "Forwarding/set" => singleton::set::<Forwarding>(sieve, arguments, context).await,
+                "SavedSearch/get" => saved_search::get(services, arguments, context).await,
+                "SavedSearch/set" => saved_search::set(services, arguments, context).await,
                 _ => return Err(MethodErrorType::UnknownMethod.into()),
             };
             Ok(vec![Invocation::reply(&call.name, &response?)])

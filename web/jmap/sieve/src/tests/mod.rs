@@ -2,5 +2,6 @@
 
 mod apply;
 mod rig;
+mod saved_searches;
 mod scripts;
 mod settings;

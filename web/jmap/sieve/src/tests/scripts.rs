@@ -284,6 +284,8 @@ async fn shared_account_exposes_nothing() {
         ),
         ("VacationResponse/get", json!({})),
         ("VacationResponse/set", json!({})),
+        ("SavedSearch/get", json!({})),
+        ("SavedSearch/set", json!({})),
         ("Forwarding/get", json!({})),
         ("Forwarding/set", json!({})),
     ] {
