@@ -23,15 +23,14 @@ import { forgetImageSenders } from "./mail/image-senders.ts";
 import { MergedList } from "./mail/merged-list.ts";
 import { MessageList, type Rows } from "./mail/message-list.ts";
 import type { Rule } from "./mail/rule-script.ts";
-import { parseSearch, STARRED } from "./mail/search.ts";
 import { settings } from "./mail/settings.ts";
 import { SharedAccounts } from "./mail/shared-accounts.ts";
 import { MailStore } from "./mail/store.ts";
 import { removeSnapshot, type Snapshot } from "./offline/snapshot.ts";
-import { hashOf, type Route, routeOf, START, showRoute } from "./route.ts";
+import { hashOf, type Route, routeOf, STARRED, START, showRoute } from "./route.ts";
 import { Selection } from "./selection.ts";
 import { t } from "./texts/index.ts";
-import { requireLazyChunk } from "./ui/lazy-loader.ts";
+import { lazyChunk, requireLazyChunk } from "./ui/lazy-loader.ts";
 
 export interface Question {
   title: string;
@@ -107,21 +106,29 @@ export class App {
     const { search } = this.route.value;
     const shared = this.shared.stores.value;
     const stores = !search ? [] : search === STARRED ? [this.shown] : [this.store, ...shared];
-    const ready = stores.filter((store) => !store.isShared || store.mailboxes.value.length > 0);
+    const ready = stores.filter((store) => store.mailboxes.value.length > 0);
     const senders = /\bme\b/i.test(search) ? this.identities.value.map(({ email }) => email) : [];
     const own = new Set([this.connection.session.username, ...senders]);
     for (const { connection } of shared) own.delete(connection.accountName);
     return JSON.stringify([search, ready.map(({ connection }) => connection.accountId), [...own]]);
   });
 
-  /** The search results of each account. */
+  private readonly isSearchByThread = computed(() => {
+    const { search } = this.route.value;
+    return search !== "" && search !== STARRED && settings.value.isByThread;
+  });
+
+  /** The search results of each account; none until the parser has loaded. */
   readonly results = computed(() => {
     const [search, accounts, own]: [string, Id[], string[]] = JSON.parse(this.searchKey.value);
+    const Query = search && lazyChunk.value?.Query;
+    if (!Query) return [];
+    const isByThread = this.isSearchByThread.value;
     return [this.store, ...this.shared.stores.peek()]
       .filter(({ connection }) => accounts.includes(connection.accountId))
       .map((store) => {
-        const filter = parseSearch(search, store.mailboxes.peek(), own);
-        return new MessageList(store, { mailboxId: null, filter, isByThread: false, hasSnippets: true });
+        const query = new Query(search, store.mailboxes.peek(), own);
+        return new MessageList(store, { mailboxId: null, filter: query.filter, isByThread, search: query });
       });
   });
 
@@ -135,7 +142,7 @@ export class App {
     if (search) return this.results.value.find((list) => list.store === store) ?? null;
     if (!mailboxId) return null;
     const filter = { inMailbox: mailboxId, ...(unreadOnly && { notKeyword: "$seen" }), ...(after && { after }) };
-    const list = new MessageList(store, { mailboxId, filter, isByThread, hasSnippets: false });
+    const list = new MessageList(store, { mailboxId, filter, isByThread });
     const isInbox = store.mailboxes.peek().some(({ id, role }) => id === mailboxId && role === "inbox");
     if (after) list.seed([]);
     else if (this.snapshot && isInbox && !store.isShared && !unreadOnly) list.seed(this.snapshot.inboxRows);
@@ -175,11 +182,16 @@ export class App {
     return this.merged.value ?? this.list.value;
   }
 
+  /** The open email, if it is shown without its conversation. */
+  get singleEmailId(): Id | null {
+    return this.isSearchByThread.value ? null : this.route.value.emailId;
+  }
+
   /** Position of the open conversation among the rows, or -1. */
   get openRow(): number {
-    const { threadId, emailId } = this.route.value;
+    const { threadId } = this.route.value;
     const list = this.list.peek();
-    const id = emailId ?? (threadId && list?.idAt(list.rowOfThread(threadId)));
+    const id = this.singleEmailId ?? (threadId && list?.idAt(list.rowOfThread(threadId)));
     return id && this.rows ? this.rows.rowOf(id, this.shown) : -1;
   }
 
@@ -398,7 +410,7 @@ export class App {
     const open = emailId && !list.query.isByThread ? this.shown.email(emailId) : undefined;
     if (open) return [open];
     const row = list.rowOfThread(threadId);
-    const id = list.idAt(row);
+    const id = list.idAt(row) ?? (list.query.search && emailId);
     return id ? list.rowEmails(id) : this.shown.threadEmails(threadId);
   }
 
@@ -427,7 +439,7 @@ export class App {
   }
 
   openEmail(email: EmailSummary, store = this.shown): void {
-    const isByThread = this.list.peek()?.query.isByThread;
+    const isByThread = !this.route.peek().search && this.list.peek()?.query.isByThread;
     this.go({ view: "mail", account: store.sharedId, threadId: email.threadId, emailId: isByThread ? null : email.id });
   }
 
@@ -464,17 +476,17 @@ export class App {
 
   /** The message that reply shortcuts apply to: the latest in the open conversation. */
   latestOpenEmail(): Email | undefined {
-    const { threadId, emailId } = this.route.peek();
-    if (emailId) return this.shown.fullEmail(emailId);
+    const { threadId } = this.route.peek();
+    if (this.singleEmailId) return this.shown.fullEmail(this.singleEmailId);
     const emails = threadId ? this.shown.threadEmails(threadId) : [];
     const latest = emails.findLast((email) => !email.keywords.$draft && this.isInConversation(email));
     return latest && this.shown.fullEmail(latest.id);
   }
 
   selectOpen(): void {
-    const { threadId, emailId } = this.route.peek();
+    const { threadId } = this.route.peek();
     const list = this.list.peek();
-    const id = emailId ?? (threadId && list?.idAt(list.rowOfThread(threadId)));
+    const id = this.singleEmailId ?? (threadId && list?.idAt(list.rowOfThread(threadId)));
     if (id) this.selection.toggle(id);
   }
 
@@ -484,7 +496,7 @@ export class App {
   }
 
   isInConversation(email: EmailSummary): boolean {
-    return this.shown.isInConversation(email, this.list.peek()?.query.mailboxId ?? null);
+    return this.shown.isInConversation(email, this.list.peek()?.mailboxOf(this.route.peek().emailId ?? "") ?? null);
   }
 
   /** Loads a conversation, marks it as read, and prefetches its neighbours. Returns the ids that were unread. */

@@ -53,7 +53,11 @@ export class Commands {
   file(store: MailStore, mailbox: Mailbox, folder: string, emails?: EmailSummary[], isCopy = false): void {
     const isMove = !isCopy && this.may("mayRemoveItems", emails);
     if (store === this.app.shown) this.move(mailbox, t("moved", { folder }), emails);
-    else this.transfer(store, mailbox, isMove, t(isMove ? "moved" : "copied", { folder }), this.targets(emails));
+    else {
+      const targets = this.targets(emails);
+      if (isMove) targets.emails = this.withoutOwnReplies(targets.emails);
+      this.transfer(store, mailbox, isMove, t(isMove ? "moved" : "copied", { folder }), targets);
+    }
   }
 
   change(emails: EmailSummary[], change: EmailChange, text: string | null): void {
@@ -66,8 +70,9 @@ export class Commands {
     const targets = this.targets(emails);
     const source = app.list.peek()?.query.mailboxId;
     const isEmptied = targets.bulk && source && app.selection.isAll && !app.unreadOnly.peek();
-    const moveTo = ({ id }: Mailbox) => {
+    const moveTo = ({ id, role }: Mailbox) => {
       if (id === source) return;
+      if (role !== "trash") targets.emails = this.withoutOwnReplies(targets.emails);
       if (targets.bulk && isEmptied) targets.bulk.emptied = this.emptied(source);
       const plan: ChangePlan = ({ mailboxIds }) => {
         // In a folder view, mail leaves only that folder; a search result leaves all its folders.
@@ -153,6 +158,15 @@ export class Commands {
     const ids = queryExisting(this.app.shown, { inMailbox: mailbox.id }, state);
     const question = t("emptyConfirm", { count: formatCount(mailbox.totalEmails) });
     void this.destroyMany(mailbox, { ids, includes: ({ mailboxIds }) => mailbox.id in mailboxIds }, question, true);
+  }
+
+  /** Filing a conversation from the search results leaves the user's replies in Sent, as filing it from a folder does. */
+  private withoutOwnReplies(emails: EmailSummary[]): EmailSummary[] {
+    const query = this.app.list.peek()?.query;
+    if (!query?.search || !query.isByThread) return emails;
+    const isSent = ({ mailboxIds }: EmailSummary) => mailboxIds[this.app.shown.mailboxByRole("sent")?.id ?? ""];
+    const received = new Set(emails.flatMap((email) => (isSent(email) ? [] : email.threadId)));
+    return emails.filter((email) => !isSent(email) || !received.has(email.threadId));
   }
 
   /** Tells the user if a command is not allowed: its button is hidden, but it also has a key. */

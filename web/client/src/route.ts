@@ -11,9 +11,12 @@ export interface Route {
   mailbox: string;
   search: string;
   threadId: Id | null;
-  /** Set if the list shows individual emails instead of conversations. */
+  /** The email of the open row: a search match, or any in a list of individual emails. */
   emailId: Id | null;
 }
+
+/** The query behind the "Starred" view. */
+export const STARRED = "is:starred";
 
 export const START: Route = {
   view: "mail",

@@ -114,18 +114,20 @@ export class Selection {
   selectAll(): void {
     const list = this.list.peek();
     if (!list) return;
+    // After `older_than:1y`, deleting all must spare the newer replies. Only the server knows which emails match.
+    const isMatchesOnly = list.query.search && list.query.isByThread;
     // Without a state, the server has not answered yet, and the list has only rows from the offline cache.
-    const rows = list.state ? list.loadedRange(null) : list.loadedIds;
+    const rows = !list.state ? list.loadedIds : isMatchesOnly ? null : list.loadedRange(null);
     if (rows || list.size === 0) {
       this.set(rows ?? [], null);
       return;
     }
-    const emailIds = new Set(this.rowEmails(list.loadedIds).map(({ id }) => id));
+    const emailIds = new Set(isMatchesOnly ? list.loadedIds : this.rowEmails(list.loadedIds).map(({ id }) => id));
     const current = () => (this.whole.peek()?.emailIds === emailIds ? this.whole.peek() : null);
     const loaded = queryExisting(list.store, list.query.filter, list.state).then((ids) => {
       for (const id of ids) emailIds.add(id);
       const whole = current();
-      if (whole) this.set([], { ...whole, rowCount: whole.rowCount ?? emailIds.size });
+      if (whole) this.set([], { ...whole, rowCount: whole.rowCount ?? (isMatchesOnly ? null : emailIds.size) });
     });
     loaded.catch((error) => {
       if (!current()) return;

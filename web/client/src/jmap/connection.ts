@@ -17,6 +17,7 @@ export const FILTER_CAPABILITIES = {
 
 /** More capabilities that a request names only for these data types. */
 const OTHER_CAPABILITIES: Record<string, string> = {
+  SavedSearch: FILTER_CAPABILITIES.Forwarding,
   Principal: "urn:ietf:params:jmap:principals",
   AddressBook: "urn:ietf:params:jmap:contacts",
   ContactCard: "urn:ietf:params:jmap:contacts",

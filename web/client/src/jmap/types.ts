@@ -195,6 +195,10 @@ export interface SearchSnippet {
   emailId: Id;
   subject: string | null;
   preview: string | null;
+  /** Mailrook's additions with `withMatches`; see docs/reference/jmap.md. */
+  matches?: string[];
+  attachments?: { partId: string; name: string | null }[];
+  previewPartId?: string | null;
 }
 
 export interface GetResponse<T> {
@@ -209,6 +213,8 @@ export interface QueryResponse {
   ids: Id[];
   total?: number;
   limit?: number;
+  /** Mailrook's addition: true while some attachments cannot be searched yet. */
+  isIndexing?: boolean;
 }
 
 /** Mailrook's additions to an error, for causes that its type does not identify. */
@@ -272,6 +278,7 @@ export interface FilterCondition {
   bcc?: string;
   subject?: string;
   body?: string;
+  header?: [name: string, value: string];
 }
 
 export type Filter = FilterCondition | { operator: "AND" | "OR" | "NOT"; conditions: Filter[] };

@@ -1,6 +1,7 @@
 /** Window onto a query result, which may have 100,000 rows. Pages are loaded as they scroll into view. */
 import { type ReadonlySignal, signal } from "@preact/signals";
 import type { EmailSummary, Filter, GetResponse, Id, QueryResponse, SearchSnippet, Thread } from "../jmap/types.ts";
+import type { Query } from "../search/query.ts";
 import { type MailStore, SUMMARY_PROPERTIES } from "./store.ts";
 
 const PAGE_ROWS = 40;
@@ -20,8 +21,8 @@ export interface ListQuery {
   mailboxId: Id | null;
   filter: Filter;
   isByThread: boolean;
-  /** True if rows highlight search matches. */
-  hasSnippets: boolean;
+  /** Set for search results, whose rows highlight the matches. */
+  search?: Query;
 }
 
 /** The rows on the screen: one list, or those of several accounts. */
@@ -44,6 +45,7 @@ export class MessageList implements Rows {
   /** Null until the first response. For a search, or a folder that is not counted yet, the rows found so far. */
   readonly total = signal<number | null>(null);
   readonly failure = signal<unknown>(null);
+  readonly isIndexing = signal(false);
   readonly snippets = new Map<Id, SearchSnippet>();
   /** Email state string from the latest response. */
   state = "";
@@ -107,12 +109,22 @@ export class MessageList implements Rows {
     return this.ids.findIndex((id) => id !== undefined && this.store.email(id)?.threadId === threadId);
   }
 
+  /** The mailbox that a row belongs to; null for a search result that spans mailboxes. */
+  mailboxOf(id: Id): Id | null {
+    const { mailboxId, search } = this.query;
+    const email = this.store.email(id);
+    // Mail that is in Trash and also in another folder is not deleted.
+    const isSeparate = (other: Id) => search?.separateMailboxIds.includes(other);
+    const places = Object.keys(email?.mailboxIds ?? {});
+    return mailboxId ?? (search?.omitted.length && !places.every(isSeparate) ? null : places.find(isSeparate)) ?? null;
+  }
+
   /** Emails whose participants a row lists: all visible emails of the conversation. */
   rowConversation(id: Id): EmailSummary[] {
     const email = this.store.email(id);
     const members = email && this.query.isByThread ? this.store.threadEmails(email.threadId) : [];
     return members.length > 0
-      ? members.filter((member) => this.store.isInConversation(member, this.query.mailboxId))
+      ? members.filter((member) => this.store.isInConversation(member, this.mailboxOf(id)))
       : this.rowEmails(id);
   }
 
@@ -121,9 +133,12 @@ export class MessageList implements Rows {
     const email = this.store.email(id);
     if (!email) return [];
     if (!this.query.isByThread) return [email];
-    const { mailboxId } = this.query;
+    const mailboxId = this.mailboxOf(id);
+    // A draft is affected only if it is the match.
+    const isInResult = (member: EmailSummary) =>
+      member === email || (this.store.isInConversation(member, null) && !this.store.isEditable(member));
     const members = this.store.threadEmails(email.threadId);
-    const own = members.filter((member) => mailboxId === null || mailboxId in member.mailboxIds);
+    const own = members.filter((member) => (mailboxId ? mailboxId in member.mailboxIds : isInResult(member)));
     return own.length > 0 ? own : [email];
   }
 
@@ -139,6 +154,16 @@ export class MessageList implements Rows {
       if (isInside && !this.freshPages.has(page)) loads.push(this.loadPage(page));
     }
     await Promise.all(loads);
+  }
+
+  /** Loads the snippets of these emails. Nodes of older releases refuse `withMatches`, unless it is null. */
+  async loadSnippets(emailIds: Id[], withMatches: true | null = true): Promise<undefined> {
+    if (emailIds.length === 0) return;
+    const args = { emailIds, filter: this.query.filter, withMatches };
+    const { list } = await this.store.connection
+      .separateBatch()
+      .call<{ list: SearchSnippet[] }>("SearchSnippet/get", args).result;
+    for (const snippet of list) this.snippets.set(snippet.emailId, snippet);
   }
 
   /** Reloads the visible rows; other rows are reloaded when they scroll into view. */
@@ -203,7 +228,7 @@ export class MessageList implements Rows {
   }
 
   private async readPage(page: number, isCurrent: () => boolean): Promise<void> {
-    const { filter, isByThread, hasSnippets } = this.query;
+    const { filter, isByThread, search } = this.query;
     // Counting search results would make the server read all mail. One extra row shows whether there is another page.
     const isSearch = this.query.mailboxId === null;
     const isCounted = !isSearch && !this.defersCount(page);
@@ -220,8 +245,12 @@ export class MessageList implements Rows {
       "#ids": query.at("/ids"),
       properties: SUMMARY_PROPERTIES,
     });
-    const snippets = hasSnippets
-      ? batch.call<{ list: SearchSnippet[] }>("SearchSnippet/get", { "#emailIds": query.at("/ids"), filter })
+    const snippets = search
+      ? batch.call<{ list: SearchSnippet[] }>("SearchSnippet/get", {
+          "#emailIds": query.at("/ids"),
+          filter,
+          withMatches: true,
+        })
       : null;
     const threads = batch.call<GetResponse<Thread>>("Thread/get", { "#ids": emails.at("/list/*/threadId") });
     const members = batch.call<GetResponse<EmailSummary>>("Email/get", {
@@ -233,7 +262,7 @@ export class MessageList implements Rows {
     const [threadList, memberList, snippetList] = await Promise.all([
       threads.result.catch(() => null),
       members.result.catch(() => null),
-      snippets?.result.catch(() => null),
+      snippets?.result.catch(() => this.loadSnippets(found.ids, null)).catch(() => null),
     ]);
     if (!isCurrent()) return;
     if (memberList && threadList) {
@@ -242,6 +271,7 @@ export class MessageList implements Rows {
     }
     this.store.receiveEmails(rows.list);
     this.state = rows.state;
+    this.isIndexing.value = found.isIndexing ?? false;
     for (const snippet of snippetList?.list ?? []) this.snippets.set(snippet.emailId, snippet);
     if (isCounted) this.hasMore = false;
     this.takeRows(page * PAGE_ROWS, found);

@@ -19,7 +19,6 @@ async function takeSnapshot(app: App): Promise<void> {
     mailboxId,
     filter: { inMailbox: mailboxId },
     isByThread,
-    hasSnippets: false,
   });
   const inboxRows: string[] = [];
   for (let row = 0; row < Math.min(ROWS_KEPT, list.total.value ?? 1); row += ROWS_AT_ONCE) {

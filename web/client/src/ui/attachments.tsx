@@ -7,6 +7,7 @@ import { holdsMessage, reportKind } from "../mail/attached-messages.ts";
 import { isPicture, loadImage } from "../mail/embedded-images.ts";
 import { fileName } from "../mail/file-names.ts";
 import { type PartImages, partKey } from "../mail/message-parts.ts";
+import { useIsMatch } from "../search/matches.tsx";
 import { formatSize, t } from "../texts/index.ts";
 import { BlobText } from "./blob-text.tsx";
 import { useApp } from "./context.ts";
@@ -36,13 +37,17 @@ function nameOf(part: BodyPart): string {
   return fileName(part, t(reportKind(part) ?? "unnamed"));
 }
 
+function Name({ part }: { part: BodyPart }) {
+  return <span dir="auto">{useIsMatch(part) ? <mark>{nameOf(part)}</mark> : nameOf(part)}</span>;
+}
+
 function Label({ part, icon }: { part: BodyPart; icon?: IconName }) {
   const name = nameOf(part);
   const kind = `${part.type} ${name}`.toLowerCase();
   return (
     <>
       <Icon name={icon ?? ICONS.find(([pattern]) => pattern.test(kind))?.[1] ?? "file"} />
-      <span dir="auto">{name}</span>
+      <Name part={part} />
       <small>{formatSize(part.size)}</small>
     </>
   );
@@ -86,7 +91,7 @@ function Container({
   opensAtOnce: boolean;
   children: ComponentChildren;
 }) {
-  const isOpen = useSignal(opensAtOnce && part.size <= OPENED_BYTES_MAX);
+  const isOpen = useSignal((useIsMatch(part) || opensAtOnce) && part.size <= OPENED_BYTES_MAX);
   return (
     <li class="attached">
       <div class="attachment-row">
@@ -172,7 +177,7 @@ export function Attachments({ parts, images, showMessage }: AttachmentsProps) {
             {data ? <img src={data} alt="" decoding="async" /> : <Icon name="image" />}
           </button>
           <div class="attachment-row" title={name}>
-            <span dir="auto">{name}</span>
+            <Name part={part} />
             <small>{formatSize(part.size)}</small>
             <SaveButton part={part} />
           </div>

@@ -3,6 +3,9 @@ import { useSignal } from "@preact/signals";
 import { useEffect, useLayoutEffect, useMemo, useRef } from "preact/hooks";
 import type { Email, EmailSummary, Id } from "../jmap/types.ts";
 import { displayName } from "../mail/addresses.ts";
+import { MessageMatches, useSnippets } from "../search/matches.tsx";
+import { revealMatch } from "../search/reveal-match.ts";
+import { Marked } from "../search/snippets.tsx";
 import { shortDate, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { ConversationToolbar, canReplyAll } from "./conversation-toolbar.tsx";
@@ -13,7 +16,14 @@ import { LabelLinks } from "./labels.tsx";
 import { OpenMessage } from "./open-message.tsx";
 import { useOwnDrafts } from "./own-drafts.ts";
 
-function FoldedMessage({ email, onOpen }: { email: EmailSummary; onOpen: () => void }) {
+interface FoldedMessageProps {
+  email: EmailSummary;
+  /** Text around a search match. */
+  excerpt?: string | null | undefined;
+  onOpen: () => void;
+}
+
+function FoldedMessage({ email, excerpt, onOpen }: FoldedMessageProps) {
   const sender = email.from?.[0];
   return (
     <article class="message folded">
@@ -25,7 +35,7 @@ function FoldedMessage({ email, onOpen }: { email: EmailSummary; onOpen: () => v
           <strong dir="auto">{sender ? displayName(sender) : t("noSender")}</strong>
         )}
         <span class="muted" dir="auto">
-          {email.preview}
+          {excerpt ? <Marked text={excerpt} /> : email.preview}
         </span>
         <time dateTime={email.receivedAt}>{shortDate(email.receivedAt)}</time>
       </button>
@@ -72,7 +82,15 @@ function useBodies(emails: EmailSummary[]): void {
   }, [store, missing.join()]);
 }
 
-export function Conversation({ threadId, emailId }: { threadId: Id; emailId: Id | null }) {
+interface ConversationProps {
+  threadId: Id;
+  /** Set to show only this message. */
+  emailId: Id | null;
+  /** The message that a search has found. */
+  matchId: Id | null;
+}
+
+export function Conversation({ threadId, emailId, matchId }: ConversationProps) {
   const app = useApp();
   const store = app.shown;
   const unfolded = useSignal<ReadonlyMap<Id, boolean>>(new Map());
@@ -85,6 +103,7 @@ export function Conversation({ threadId, emailId }: { threadId: Id; emailId: Id 
   const last = emails.findLast((email) => !email.keywords.$draft) ?? emails.at(-1);
   const expanded = useExpanded(emails, last, [store, threadId, emailId]);
   useBodies(emails);
+  const snippets = useSnippets(emails, matchId);
   const ownDrafts = useOwnDrafts(emails);
 
   useLayoutEffect(() => {
@@ -101,6 +120,8 @@ export function Conversation({ threadId, emailId }: { threadId: Id; emailId: Id 
     );
   }, [threadId, emailId]);
 
+  useLayoutEffect(() => (matchId && top.current ? revealMatch(top.current, matchId) : undefined), [matchId]);
+
   // Folding replaces the button that had the focus.
   useLayoutEffect(() => {
     const heads = top.current?.querySelectorAll<HTMLElement>("[data-folds]") ?? [];
@@ -110,6 +131,7 @@ export function Conversation({ threadId, emailId }: { threadId: Id; emailId: Id 
 
   if (hasFailed.value) return <div class="empty">{t("loadFailed")}</div>;
   const subject = emails[0]?.subject?.trim() || t("noSubject");
+  const markedSubject = snippets.get(emails[0]?.id ?? "")?.subject;
   const toggle = (id: Id, isOpen: boolean) => {
     toggled.current = id;
     unfolded.value = new Map(unfolded.value).set(id, isOpen);
@@ -122,17 +144,20 @@ export function Conversation({ threadId, emailId }: { threadId: Id; emailId: Id 
   return (
     <section class="conversation" ref={top} aria-label={subject}>
       <ConversationToolbar emails={emails} />
-      {emails.length > 0 && <h1 dir="auto">{subject}</h1>}
+      {emails.length > 0 && <h1 dir="auto">{markedSubject ? <Marked text={markedSubject} /> : subject}</h1>}
       <LabelLinks emails={emails} />
       {emails.map((email) => {
         const full = store.fullEmail(email.id);
-        const isOpen = unfolded.value.get(email.id) ?? expanded.has(email.id);
+        const isOpen = unfolded.value.get(email.id) ?? (email.id === matchId || expanded.has(email.id));
         return isOpen && full ? (
-          <OpenMessage key={email.id} email={full} onFold={() => toggle(email.id, false)} />
+          <MessageMatches key={email.id} email={email} snippet={snippets.get(email.id)}>
+            <OpenMessage email={full} onFold={() => toggle(email.id, false)} />
+          </MessageMatches>
         ) : (
           <FoldedMessage
             key={email.id}
             email={email}
+            excerpt={snippets.get(email.id)?.preview}
             onOpen={() =>
               email.keywords.$draft && !store.isShared ? void continueDraft(app, email) : toggle(email.id, true)
             }

@@ -2,13 +2,13 @@
 import { useComputed, useSignal } from "@preact/signals";
 import { Fragment } from "preact";
 import type { Id, Mailbox, MailboxRole } from "../jmap/types.ts";
-import { STARRED } from "../mail/search.ts";
+import { mailboxName } from "../mail/mailbox-name.ts";
 import type { MailStore } from "../mail/store.ts";
-import { hashOf, START } from "../route.ts";
+import { hashOf, STARRED, START } from "../route.ts";
 import { formatCount, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { Icon, type IconName } from "./icons.tsx";
-import { requireLazyChunk } from "./lazy-loader.ts";
+import { lazyChunk, requireLazyChunk } from "./lazy-loader.ts";
 import { drop, mayDrop } from "./row-drag.ts";
 
 const ROLE_ORDER: (MailboxRole | null)[] = [
@@ -25,13 +25,6 @@ const ROLE_ORDER: (MailboxRole | null)[] = [
 
 /** With more shared accounts than this, they start collapsed. */
 const EXPANDED_ACCOUNTS_MAX = 3;
-
-const NAMED_ROLES = ["inbox", "archive", "drafts", "sent", "junk", "trash"] as const;
-
-export function mailboxName({ name, role }: Mailbox): string {
-  const named = NAMED_ROLES.find((known) => known === role);
-  return named ? t(named) : name;
-}
 
 /** The name of a folder that mail is moved to, with its account if that is not `shown`. */
 export function destinationName(store: MailStore, mailbox: Mailbox, shown: MailStore): string {
@@ -209,6 +202,7 @@ export function Folders({ onPick }: { onPick: () => void }) {
         <Icon name="plus" />
         {t("newFolder")}
       </button>
+      {lazyChunk.value && <lazyChunk.value.SavedSearchLinks onPick={onPick} />}
       {app.shared.stores.value.map((store) => (
         <SharedFolders key={store} store={store} onPick={onPick} />
       ))}

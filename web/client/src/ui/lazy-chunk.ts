@@ -1,9 +1,15 @@
-/** Code that the list does not need: reader, composer, settings. One chunk, because each request delays the others. */
+/** Code that the list does not need: reader, composer, search, settings. One chunk, as each request delays the others. */
 import "../styles/lazy.css";
 
 export { ContactsPage } from "../contacts/entry-points.tsx";
 export { startTransfer } from "../mail/transfer.ts";
 export { keepWebPush } from "../offline/web-push.ts";
+export { SearchForm } from "../search/form.tsx";
+export { SearchHints } from "../search/hints.tsx";
+export { Query } from "../search/query.ts";
+export { SearchRemarks } from "../search/remarks.tsx";
+export { SavedSearchCommands, SavedSearchLinks } from "../search/saved-search-views.tsx";
+export { MarkedLine, ResultPreview } from "../search/snippets.tsx";
 export { ApplyDialog } from "./apply-dialog.tsx";
 export { answer, editDraft, writeNew, writeTo } from "./compose.ts";
 export { ComposerWindows } from "./composer.tsx";

@@ -1,11 +1,12 @@
 /** The middle pane: search field, title or commands for the selection, and the list. */
 import { useEffect } from "preact/hooks";
-import { STARRED, searchRemarks } from "../mail/search.ts";
+import { mailboxName } from "../mail/mailbox-name.ts";
+import { STARRED } from "../route.ts";
 import { formatCount, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
-import { mailboxName } from "./folders.tsx";
 import { IconButton } from "./icons.tsx";
 import { LabelButton } from "./label-button.tsx";
+import { lazyChunk } from "./lazy-loader.ts";
 import { MailboxMenu } from "./mailbox-menu.tsx";
 import { MessageListView } from "./message-list-view.tsx";
 import { MoveMenu } from "./move-menu.tsx";
@@ -103,27 +104,6 @@ function RowCount() {
   return <p class="row-count">{t(total === 1 ? `count.${kind}.one` : `count.${kind}`, { count })}</p>;
 }
 
-function SearchRemarks({ search }: { search: string }) {
-  const app = useApp();
-  const merged = app.merged.value;
-  // A folder needs to exist in only one of the accounts.
-  const [first = [], ...others] = app.results.value.map(
-    ({ store }) => searchRemarks(search, store.mailboxes.value).unknown,
-  );
-  const unknown = first.filter((term) => others.every((terms) => terms.includes(term)));
-  const failed =
-    merged?.lists.flatMap(({ failure, store }) => (failure.value ? store.connection.accountName : [])) ?? [];
-  const isPartlySelected =
-    app.selection.isAll && merged?.lists.some(({ store, total }) => store !== app.shown && total.value);
-  return (
-    <div class="search-remarks" role="status">
-      {failed.length > 0 && <p class="warning">{t("searchIncomplete", { names: failed.join(", ") })}</p>}
-      {isPartlySelected && <p class="muted">{t("oneAccountOnly")}</p>}
-      {unknown.length > 0 && <p class="warning">{t("searchUnknown", { terms: unknown.join(", ") })}</p>}
-    </div>
-  );
-}
-
 function ListHead({ title }: { title: string }) {
   const app = useApp();
   const { search } = app.route.value;
@@ -141,6 +121,9 @@ function ListHead({ title }: { title: string }) {
             <RowCount />
           </div>
         </div>
+        {search && search !== STARRED && !isSelecting && lazyChunk.value && (
+          <lazyChunk.value.SavedSearchCommands query={search} />
+        )}
         {mailbox && !isSelecting && (
           <>
             <button
@@ -176,7 +159,7 @@ export function ListPane({ onMenu }: { onMenu: () => void }) {
       </div>
       <Reminders />
       <ListHead title={title} />
-      {search && <SearchRemarks search={search} />}
+      {search && lazyChunk.value && <lazyChunk.value.SearchRemarks search={search} />}
       {app.rows && <MessageListView list={app.rows} />}
       <Splitter pane="list" />
     </section>

@@ -10,6 +10,7 @@ import { layOut, partKey, type Segment } from "../mail/message-parts.ts";
 import { needsFixedWidth } from "../mail/plain-text.ts";
 import { isReplySubject } from "../mail/quote-folding.ts";
 import { type RemoteImages, type SanitizedHtml, shownCids } from "../mail/sanitized-html.ts";
+import { AttachedMatches, AttachmentExcerpts } from "../search/matches.tsx";
 import { t } from "../texts/index.ts";
 import { Attachments } from "./attachments.tsx";
 import { useApp } from "./context.ts";
@@ -39,7 +40,9 @@ function AttachedMessage({ part, depth }: { part: BodyPart; depth: number }) {
   return (
     <>
       <MessageDetails email={email} hasSubject />
-      <MessageBody email={email} depth={depth} />
+      <AttachedMatches part={part}>
+        <MessageBody email={email} depth={depth} />
+      </AttachedMatches>
     </>
   );
 }
@@ -117,6 +120,7 @@ function Content({ email, notes, sender, isFixedWidth, depth = 0 }: ContentProps
         {remoteImages.size > 0 && <RemoteImagesLine images={remoteImages} sender={sender} />}
         {segments.map(show)}
         {isTruncated && <p class="muted">{t("truncated")}</p>}
+        {depth === 0 && <AttachmentExcerpts />}
       </div>
       <Attachments
         parts={files}

@@ -5,6 +5,8 @@ import { keepProportions } from "../mail/image-proportions.ts";
 import { hasNeutralColours } from "../mail/neutral-colours.ts";
 import { foldQuotes } from "../mail/quote-folding.ts";
 import { type EmbeddedImages, type SanitizedHtml, sanitizeHtml } from "../mail/sanitized-html.ts";
+import { markMatches } from "../search/mark-matches.ts";
+import { useMatches } from "../search/matches.tsx";
 import { t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { addFrame, documentOf } from "./empty-frames.ts";
@@ -63,6 +65,7 @@ interface MessageFrameProps {
 
 export function MessageFrame({ email, html, images, mayFold, onSanitized }: MessageFrameProps) {
   const app = useApp();
+  const matches = useMatches();
   const place = useRef<HTMLDivElement>(null);
   const placed = useRef<HTMLIFrameElement | null>(null);
 
@@ -84,6 +87,7 @@ export function MessageFrame({ email, html, images, mayFold, onSanitized }: Mess
     for (const [name, value] of Object.entries(CONTENT_HEIGHT)) {
       for (const element of [page.documentElement, body]) element.style.setProperty(name, value, "important");
     }
+    markMatches(body, matches);
     const measure = () => place.current && fitToContent(frame, place.current, body);
     listenForPrint(frame, body, measure, signal);
     measure();
@@ -108,7 +112,7 @@ export function MessageFrame({ email, html, images, mayFold, onSanitized }: Mess
     onSanitized(result);
   }
 
-  // The document is refilled when the message or its images change.
+  // The document is refilled when the message, its images or its search matches change.
   useLayoutEffect(() => {
     if (!place.current) return;
     placed.current ??= addFrame(place.current);
@@ -118,7 +122,7 @@ export function MessageFrame({ email, html, images, mayFold, onSanitized }: Mess
     frame.onload = () => fill(frame, filled.signal);
     fill(frame, filled.signal);
     return () => filled.abort();
-  }, [html, images]);
+  }, [html, images, matches]);
 
   return <div ref={place} />;
 }

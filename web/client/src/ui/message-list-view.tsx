@@ -3,7 +3,7 @@ import { signal, useSignal, useSignalEffect } from "@preact/signals";
 import { useEffect, useLayoutEffect, useMemo, useRef } from "preact/hooks";
 import { MethodError } from "../jmap/connection.ts";
 import type { Row, Rows } from "../mail/message-list.ts";
-import { STARRED } from "../mail/search.ts";
+import { STARRED } from "../route.ts";
 import { t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { layout, rowHeightPx } from "./layout.ts";
@@ -118,8 +118,9 @@ export function MessageListView({ list }: { list: Rows }) {
   });
 
   const total = list.total.value;
-  const { mailbox, threadId, emailId } = app.route.value;
-  const isOutgoing = ["sent", "drafts"].includes(app.mailbox.value?.role ?? "") && !app.route.value.search;
+  const { mailbox, search, threadId } = app.route.value;
+  const emailId = app.singleEmailId;
+  const isOutgoing = ["sent", "drafts"].includes(app.mailbox.value?.role ?? "") && !search;
   app.shown.revision.value;
   const rows = [];
   const height = total ?? first.value + count.value + (first.value > 0 ? MARGIN_ROWS : 0);
@@ -151,7 +152,7 @@ export function MessageListView({ list }: { list: Rows }) {
         isSelected={isShown && app.selection.has(id)}
         isLocked={!isShown && !app.selection.isEmpty}
         isOutgoing={isOutgoing}
-        isFound={source.query.mailboxId === null}
+        search={search}
       />,
     );
   }

@@ -3,14 +3,15 @@
 import type { EmailAddress, EmailSummary, SearchSnippet } from "../jmap/types.ts";
 import { displayName, shortName, withoutDuplicates } from "../mail/addresses.ts";
 import { labelName, labelsOf } from "../mail/labels.ts";
+import { mailboxName } from "../mail/mailbox-name.ts";
 import type { MailStore } from "../mail/store.ts";
 import { hashOf, START } from "../route.ts";
 import { shortDate, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { continueDraft } from "./drafts.ts";
-import { mailboxName } from "./folders.tsx";
 import { Icon, IconButton } from "./icons.tsx";
 import { Initials } from "./initials.tsx";
+import { lazyChunk } from "./lazy-loader.ts";
 import { memo } from "./memo.ts";
 import { startDrag } from "./row-drag.ts";
 
@@ -31,19 +32,6 @@ function peopleOf(emails: EmailSummary[], own: string, isOutgoing: boolean): str
   return `${names[0]} … ${names.slice(1 - NAMES_MAX).join(", ")}`;
 }
 
-/** Text with search matches in `<mark>`. The server's markup is parsed as text, not as HTML (RFC 8621 §5). */
-function Marked({ text }: { text: string }) {
-  const entities: Record<string, string> = { "&lt;": "<", "&gt;": ">", "&amp;": "&", "&quot;": '"', "&#39;": "'" };
-  const plain = (part: string) => part.replace(/&(lt|gt|amp|quot|#39);/g, (entity) => entities[entity] ?? entity);
-  return (
-    <>
-      {text
-        .split(/<mark>(.*?)<\/mark>/gs)
-        .map((part, index) => (index % 2 ? <mark key={part}>{plain(part)}</mark> : plain(part)))}
-    </>
-  );
-}
-
 interface RowProps {
   store: MailStore;
   email: EmailSummary;
@@ -60,8 +48,8 @@ interface RowProps {
   /** True while rows of another account are selected. */
   isLocked: boolean;
   isOutgoing: boolean;
-  /** True if the row is a result of a search across all folders. */
-  isFound: boolean;
+  /** The query of which the row is a result; empty in a folder. */
+  search: string;
 }
 
 function places(store: MailStore, email: EmailSummary): string {
@@ -87,7 +75,9 @@ function Mark({ icon, label }: { icon: "reply" | "forward" | "clip"; label: stri
 
 export const MessageRow = memo((props: RowProps) => {
   const app = useApp();
-  const { store, email, emails, conversation, snippet, isSelected, isLocked, isOpen } = props;
+  const { store, email, emails, conversation, snippet, search, isSelected, isLocked, isOpen } = props;
+  // A search has loaded the chunk.
+  const chunk = lazyChunk.peek();
   const isUnread = emails.some((member) => !member.keywords.$seen);
   const isFlagged = emails.some((member) => member.keywords.$flagged);
   const account = store.sharedId;
@@ -126,7 +116,14 @@ export const MessageRow = memo((props: RowProps) => {
         }}
       />
       <a
-        href={hashOf({ ...START, account, mailbox: props.mailbox, threadId: email.threadId })}
+        href={hashOf({
+          ...START,
+          account,
+          mailbox: props.mailbox,
+          search,
+          threadId: email.threadId,
+          emailId: search ? email.id : null,
+        })}
         aria-current={isOpen ? "true" : undefined}
         onClick={(event) => {
           if (event.ctrlKey || event.metaKey) return;
@@ -146,7 +143,7 @@ export const MessageRow = memo((props: RowProps) => {
               {conversation.length}
             </span>
           )}
-          {props.isFound && (
+          {search && (
             <span class="row-place" title={store.connection.accountName}>
               {places(store, email)}
             </span>
@@ -162,10 +159,10 @@ export const MessageRow = memo((props: RowProps) => {
               {labelName(keyword)}
             </bdi>
           ))}
-          {snippet?.subject ? <Marked text={snippet.subject} /> : subject}
+          {chunk && snippet?.subject ? <chunk.MarkedLine text={snippet.subject} /> : subject}
         </span>
         <span class="row-preview" dir="auto">
-          {snippet?.preview ? <Marked text={snippet.preview} /> : email.preview}
+          {chunk && snippet ? <chunk.ResultPreview snippet={snippet} preview={email.preview} /> : email.preview}
         </span>
       </a>
       <span class="row-actions">

@@ -1,10 +1,11 @@
 /** Folder picker for moving mail, and for copying it to another account, filtered by typing. */
 import { useSignal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
+import { mailboxName } from "../mail/mailbox-name.ts";
 import { t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { takeFocus } from "./focus.ts";
-import { destinationName, folderRows, mailboxIcon, mailboxName } from "./folders.tsx";
+import { destinationName, folderRows, mailboxIcon } from "./folders.tsx";
 import { Icon } from "./icons.tsx";
 
 export function MoveMenu() {

@@ -2,6 +2,8 @@
 import type { ComponentChildren } from "preact";
 import { useMemo } from "preact/hooks";
 import { joinWrappedLines, quoteRuns, type TextBlock, textBlocks, textSpans } from "../mail/plain-text.ts";
+import { markMatches } from "../search/mark-matches.ts";
+import { useMatches } from "../search/matches.tsx";
 import { t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { requireLazyChunk } from "./lazy-loader.ts";
@@ -51,14 +53,17 @@ function Block({ block, mayJoin }: { block: TextBlock; mayJoin: boolean }) {
 }
 
 export function PlainText({ text, mayFold, isFixedWidth }: { text: string; mayFold: boolean; isFixedWidth: boolean }) {
+  const matches = useMatches();
   return useMemo(() => {
     const mayJoin = !isFixedWidth && matchMedia(NARROW_SCREEN).matches;
+    const mark = (element: Element | null) => void (element && markMatches(element, matches));
+    // Marking changes the text nodes behind Preact's back, so a new key replaces the element instead of updating it.
     return (
-      <div class={isFixedWidth ? "plain-text fixed-width" : "plain-text"}>
+      <div key={matches && mark} ref={mark} class={isFixedWidth ? "plain-text fixed-width" : "plain-text"}>
         {textBlocks(text, mayFold).map((block, index) => (
           <Block key={index} block={block} mayJoin={mayJoin} />
         ))}
       </div>
     );
-  }, [text, mayFold, isFixedWidth]);
+  }, [text, mayFold, isFixedWidth, matches]);
 }

@@ -79,13 +79,13 @@ function Account() {
 export function Shell() {
   const app = useApp();
   const isMenuOpen = useSignal(false);
-  const { view, threadId, emailId } = app.route.value;
+  const { view, search, threadId, emailId } = app.route.value;
   const asking = app.asking.value;
   const editedRule = app.editedRule.value;
   const appliedRules = app.appliedRules.value;
   const { ApplyDialog, ComposerWindows, Conversation, FiltersView, QuestionDialog, RuleEditor, SettingsView } =
     lazyChunk.value ?? {};
-  if (!lazyChunk.value && (threadId || appliedRules || asking || view !== "mail")) void requireLazyChunk();
+  if (!lazyChunk.value && (search || threadId || appliedRules || asking || view !== "mail")) void requireLazyChunk();
   const open = (view: "settings" | "filters" | "contacts") => {
     isMenuOpen.value = false;
     app.go({ view });
@@ -142,7 +142,9 @@ export function Shell() {
           {/* Ids repeat between accounts, so the pane keeps no state from one to the next. */}
           <div class="reading-pane" key={app.shown}>
             {threadId ? (
-              Conversation && <Conversation threadId={threadId} emailId={emailId} />
+              Conversation && (
+                <Conversation threadId={threadId} emailId={app.singleEmailId} matchId={search ? emailId : null} />
+              )
             ) : (
               <p class="empty muted nothing-open">{t("nothingOpen")}</p>
             )}

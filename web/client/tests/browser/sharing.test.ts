@@ -475,7 +475,7 @@ test("sharing: one search pages through own and team mail, and acts on the right
     await page.locator(".list-scroller").evaluate((list) => list.scrollTo(0, list.scrollHeight));
     return (await listed()).slice(-6);
   }, subjects.slice(-6));
-  await page.getByText("130 messages").waitFor();
+  await page.getByText("130 conversations").waitFor();
 
   await search("reunion 102");
   await expectSoon(listed, ["Reunión 102"]);

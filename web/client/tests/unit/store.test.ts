@@ -10,7 +10,7 @@ async function openInbox(account = new TestAccount()) {
   const { store, outbox } = account.connect();
   await store.refreshMailboxes();
   const mailboxId = store.mailboxByRole("inbox")?.id ?? "";
-  const query = { mailboxId, filter: { inMailbox: mailboxId }, isByThread: true, hasSnippets: false };
+  const query = { mailboxId, filter: { inMailbox: mailboxId }, isByThread: true };
   const list = new MessageList(store, query);
   store.onChanged = () => list.refresh();
   await list.show(0, 10);
@@ -49,7 +49,7 @@ test("a large account shows its first rows before they are counted", async (cont
 
 test("a search goes on only as far as its rows are looked at", async () => {
   const { store, account } = await openInbox();
-  const search = new MessageList(store, { mailboxId: null, filter: {}, isByThread: false, hasSnippets: false });
+  const search = new MessageList(store, { mailboxId: null, filter: {}, isByThread: false });
   await search.show(0, 10);
   assert.deepEqual([search.total.value, search.size, search.loadedIds.length], [41, null, 40]);
   for (let row = 40; search.size === null; row += 40) await search.show(row - 10, row);

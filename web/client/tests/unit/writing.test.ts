@@ -1,12 +1,11 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { Email, EmailAddress, Identity, Mailbox } from "../../src/jmap/types.ts";
+import type { Email, EmailAddress, Identity } from "../../src/jmap/types.ts";
 import { formatAddress, isRecipient, parseAddresses, parseMailto, shortName } from "../../src/mail/addresses.ts";
 import { matchingAddresses, rankAddresses } from "../../src/mail/contacts.ts";
 import { emptyDraft, forward, isAttachmentForgotten, prefixedSubject, replyTo } from "../../src/mail/drafts.ts";
 import { invitationReply } from "../../src/mail/invitation.ts";
 import { textBlocks, textSpans } from "../../src/mail/plain-text.ts";
-import { parseSearch } from "../../src/mail/search.ts";
 import { parseInvitation } from "../../src/parsers/calendar.ts";
 import { hashOf, routeOf } from "../../src/route.ts";
 import { inventedMail } from "../server/mail.ts";
@@ -99,26 +98,6 @@ test("people are offered by how often they were written to", () => {
   const known = rankAddresses([person("a@x", "Ada"), person("b@x"), person("B@x", "Bea Ahrens")]);
   assert.deepEqual(matchingAddresses(known, "a", []), [person("B@x", "Bea Ahrens"), person("a@x", "Ada")]);
   assert.deepEqual(matchingAddresses(known, "a", [person("b@x")]), [person("a@x", "Ada")]);
-});
-
-test("search terms become a filter, and anything else is searched as text", () => {
-  const mailboxes = [
-    { id: "F1", role: "trash", name: "Trash" },
-    { id: "F2", role: null, name: "Travel" },
-  ] as Mailbox[];
-  const hidden = { inMailboxOtherThan: ["F1"] };
-  const and = (...conditions: object[]) => ({ operator: "AND", conditions });
-  assert.deepEqual(
-    parseSearch("from:ben has:attachment", mailboxes),
-    and({ from: "ben" }, { hasAttachment: true }, hidden),
-  );
-  assert.deepEqual(parseSearch('in:travel "two words"', mailboxes), and({ inMailbox: "F2" }, { text: '"two words"' }));
-  assert.deepEqual(parseSearch("larger:5M", []), { minSize: 5_000_000 });
-  assert.deepEqual(parseSearch("-is:unread", []), { operator: "NOT", conditions: [{ notKeyword: "$seen" }] });
-  assert.deepEqual(
-    parseSearch("http://x.example before:soon", []),
-    and({ text: "http://x.example" }, { text: "before:soon" }),
-  );
 });
 
 test("only the quotation at the end is folded, with the line that introduces it", () => {

@@ -1,0 +1,58 @@
+/** The user's saved searches, which the server stores; see docs/reference/jmap.md. */
+import { signal } from "@preact/signals";
+import { type Arguments, type Connection, FILTER_CAPABILITIES, MethodError } from "../jmap/connection.ts";
+import type { GetResponse, Id, SetResponse } from "../jmap/types.ts";
+
+export interface SavedSearch {
+  id: Id;
+  name: string;
+  query: string;
+}
+
+const instances = new WeakMap<Connection, SavedSearches>();
+
+export class SavedSearches {
+  /** Sorted by name. Null until a server that supports them has answered. */
+  readonly all = signal<SavedSearch[] | null>(null);
+  private loads = 0;
+
+  private constructor(private readonly connection: Connection) {}
+
+  static of(connection: Connection): SavedSearches {
+    const searches = instances.get(connection) ?? new SavedSearches(connection);
+    instances.set(connection, searches);
+    return searches;
+  }
+
+  async load(): Promise<void> {
+    if (!(FILTER_CAPABILITIES.Forwarding in this.connection.session.capabilities)) return;
+    const load = ++this.loads;
+    const { list } = await this.call<GetResponse<SavedSearch>>("get", { ids: null });
+    if (load === this.loads) this.all.value = list.sort((a, b) => a.name.localeCompare(b.name));
+  }
+
+  create(name: string, query: string): Promise<void> {
+    return this.set({ create: { search: { name, query } } });
+  }
+
+  rename(id: Id, name: string): Promise<void> {
+    return this.set({ update: { [id]: { name } } });
+  }
+
+  remove(id: Id): Promise<void> {
+    return this.set({ destroy: [id] });
+  }
+
+  private async set(args: Arguments): Promise<void> {
+    const { notCreated, notUpdated, notDestroyed } = await this.call<SetResponse<SavedSearch>>("set", args);
+    await this.load();
+    // Another browser may have removed the search already.
+    const errors = Object.values({ ...notCreated, ...notUpdated, ...notDestroyed });
+    const refusal = errors.find(({ type }) => type !== "notFound");
+    if (refusal) throw MethodError.of(refusal);
+  }
+
+  private call<T>(method: string, args: Arguments): Promise<T> {
+    return this.connection.separateBatch().call<T>(`SavedSearch/${method}`, args).result;
+  }
+}
