@@ -64,7 +64,8 @@ fn zip(parts: &[(&str, &str)]) -> Vec<u8> {
     output
 }
 
-/// One page without a cross-reference table. Its content is also the form `/Self`.
+/// One page without a cross-reference table. Its content follows two deleted streams, and is also
+/// the form `/Self`.
 fn pdf(font: &str, content: &str) -> Vec<u8> {
     let mut encoder = ZlibEncoder::new(Vec::new(), Compression::fast());
     write!(encoder, "BT /F 10 Tf 12 TL {content} ET").unwrap();
@@ -72,7 +73,7 @@ fn pdf(font: &str, content: &str) -> Vec<u8> {
     let head = format!(
         "\n%PDF-1.4\n1 0 obj <</Type/Catalog/Pages 2 0 R>> endobj\n\
          2 0 obj <</Type/Pages/Kids[3 0 R]>> endobj\n\
-         3 0 obj <</Type/Page/Contents[4 0 R]\
+         3 0 obj <</Type/Page/Contents[null 9 0 R 4 0 R]\
          /Resources<</Font<</F<<{font}>>>>/XObject<</Self 4 0 R>>>>>> endobj\n\
          4 0 obj <</Subtype/Form/Filter/FlateDecode/Length {}>> stream\n",
         stream.len()
@@ -126,6 +127,7 @@ fn slides_are_read_with_speaker_notes() {
 fn pdf_words_are_assembled_from_glyphs() {
     let names = "/Encoding<</Differences[1/f_i/eacute/afii10021/afii10065/Omega/uni05D0]>>";
     let japanese = "/Encoding/90ms-RKSJ-H/DescendantFonts[<</CIDSystemInfo<</Ordering(Japan1)>>>>]";
+    let unicode = "/ToUnicode/Identity-H/DescendantFonts[<</DW 500>>]";
     for (font, content, expected) in [
         ("", "[(ker)-30(ned)-250(a)-250(gap)]TJ", "kerned a gap"),
         ("", "(one)Tj (two)' 0 0 (three)\"", "one two three"),
@@ -134,6 +136,8 @@ fn pdf_words_are_assembled_from_glyphs() {
         ("", "[(b)480(bo)480(o)]TJ", "bo"),
         ("", "(in-)' (Page 2)' (voice)'", "in- Page 2 voice invoice"),
         ("", "(loop )Tj /Self Do", "loop loop"),
+        ("", "(un)Tj Q (paired)Tj", "unpaired"),
+        (unicode, "<04140430>Tj", "Да"),
         (names, "<0102200304200520 06>Tj", "fié Да Ω א"),
         (japanese, "[<93fa>-200<967b>-200<4142>]TJ", "日本AB"),
     ] {

@@ -85,7 +85,7 @@ impl<'a> Interpreter<'a> {
             self.state.apply(instruction.operator, &numbers);
             match (&instruction.operator[..], &operands[..]) {
                 (b"q", _) => saved.push(self.state.clone()),
-                (b"Q", _) => self.state = saved.pop().unwrap_or_default(),
+                (b"Q", _) => self.state = saved.pop().unwrap_or_else(|| self.state.clone()),
                 (b"Tf", [Object::Name(name), _]) => {
                     self.select_font(&resources.get_font(name).unwrap_or_default())
                 }

@@ -28,6 +28,8 @@ enum Codes {
 struct CompositeFont {
     encoding: CMap,
     to_unicode: Option<CMap>,
+    /// True if `ToUnicode` names an identity map.
+    has_unicode_codes: bool,
     /// Text by CID, for Adobe's Chinese, Japanese and Korean character collections.
     collection: Option<CMap>,
     /// Last CID and width of each range, by first CID.
@@ -96,6 +98,9 @@ impl CompositeFont {
         CompositeFont {
             encoding: cmap(font, "Encoding").unwrap_or_else(CMap::identity_h),
             to_unicode,
+            has_unicode_codes: font
+                .get::<Name<'_>>("ToUnicode")
+                .is_some_and(|name| name.starts_with(b"Identity")),
             collection,
             widths: cid_widths(&descendant.get("W").unwrap_or_default()),
             default_width: descendant.get("DW").unwrap_or(1000.0),
@@ -117,8 +122,10 @@ impl CompositeFont {
         });
         let (length, cid) = known.unwrap_or((2, 0));
         let code = codes.split_off(..length)?;
+        let literal = char::from_u32(value(code)).filter(|_| self.has_unicode_codes);
         let text = lookup(self.to_unicode.as_ref(), value(code))
-            .or_else(|| lookup(self.collection.as_ref(), cid));
+            .or_else(|| lookup(self.collection.as_ref(), cid))
+            .or_else(|| literal.map(String::from));
         let width = match self.widths.range(..=cid).next_back() {
             Some((_, &(last, width))) if cid <= last => width,
             _ => self.default_width,

@@ -14,7 +14,7 @@ use std::io::Read;
 use flate2::bufread::ZlibDecoder;
 use hayro_syntax::{
     Filter, LoadPdfError, Pdf,
-    object::{self, Array, Dict, Stream},
+    object::{self, Array, Dict, Object, Stream},
 };
 
 use crate::output::{ReadError, ReadResult, TextOutput};
@@ -30,8 +30,7 @@ pub(crate) fn read(document: Vec<u8>, output: &mut TextOutput<'_>) -> ReadResult
     let mut interpreter = content::Interpreter::default();
     for page in pdf.pages().iter() {
         interpreter.read_page(&page_content(page.raw()), page.resources(), output)?;
-        let annotations = page.raw().get::<Array<'_>>("Annots").unwrap_or_default();
-        for annotation in annotations.iter::<Dict<'_>>() {
+        for annotation in array_items(page.raw(), "Annots").filter_map(Object::into_dict) {
             // A comment, or the value of a form field.
             let field = annotation.get::<Dict<'_>>("Parent").unwrap_or_default();
             let value = text_string(&annotation, "V").or_else(|| text_string(&field, "V"));
@@ -49,13 +48,20 @@ pub(crate) fn read(document: Vec<u8>, output: &mut TextOutput<'_>) -> ReadResult
 /// hayro's own method would keep the content of all pages in memory.
 fn page_content(page: &Dict<'_>) -> Vec<u8> {
     let mut content = stream_data(page, "Contents").unwrap_or_default();
-    for stream in page.get::<Array<'_>>("Contents").unwrap_or_default().iter() {
+    for stream in array_items(page, "Contents").filter_map(Object::into_stream) {
         if content.len() < STREAM_BYTES_MAX {
             content.push(b'\n');
             content.extend(decode(&stream));
         }
     }
     content
+}
+
+/// Skips references to deleted objects (§7.3.10), at which hayro's iterator would end.
+fn array_items<'a>(dictionary: &Dict<'a>, key: &str) -> impl Iterator<Item = Object<'a>> + use<'a> {
+    let array = dictionary.get::<Array<'a>>(key).unwrap_or_default();
+    let (count, mut items) = (array.raw_iter().count(), array.flex_iter());
+    (0..count).filter_map(move |_| items.next::<Object<'a>>())
 }
 
 fn stream_data(dictionary: &Dict<'_>, key: &str) -> Option<Vec<u8>> {
