@@ -72,7 +72,7 @@ export class Commands {
     const isEmptied = targets.bulk && source && app.selection.isAll && !app.unreadOnly.peek();
     const moveTo = ({ id, role }: Mailbox) => {
       if (id === source) return;
-      if (role !== "trash") targets.emails = this.withoutOwnReplies(targets.emails);
+      targets.emails = this.withoutOwnReplies(targets.emails, role === "trash");
       if (targets.bulk && isEmptied) targets.bulk.emptied = this.emptied(source);
       const plan: ChangePlan = ({ mailboxIds }) => {
         // In a folder view, mail leaves only that folder; a search result leaves all its folders.
@@ -92,14 +92,17 @@ export class Commands {
     if (this.refuses("mayRemoveItems", given)) return;
     const store = app.shown;
     const { emails, bulk } = this.targets(given);
-    if (!store.isShared) lazyChunk.peek()?.offerToCancel(app, emails);
+    const moved = { emails: this.withoutOwnReplies(emails, true), bulk };
+    if (!store.isShared) lazyChunk.peek()?.offerToCancel(app, moved.emails);
     const trash = store.mailboxByRole("trash");
     const isShown = trash?.id === app.list.peek()?.query.mailboxId;
     const isGarbage = ({ mailboxIds }: EmailState) =>
       trash !== undefined && trash.id in mailboxIds && (isShown || Object.keys(mailboxIds).length === 1);
-    const isPermanent = (emails.length > 0 || (bulk && isShown)) && emails.every(isGarbage);
+    // A deleted result stays listed until the server answers. A second click must not destroy it.
+    const omitsTrash = app.list.peek()?.query.search?.omitted.length;
+    const isPermanent = !omitsTrash && (emails.length > 0 || (bulk && isShown)) && emails.every(isGarbage);
     if (!isPermanent && !this.may("trash", given)) {
-      this.withOwnMailbox("trash", (own) => this.transfer(app.store, own, true, t("deletedToOwn"), { emails, bulk }));
+      this.withOwnMailbox("trash", (own) => this.transfer(app.store, own, true, t("deletedToOwn"), moved));
     } else if (!trash || !isPermanent) this.move("trash", t("deleted"), given);
     else if (bulk) {
       const includes = (email: EmailState) => bulk.includes(email) && isGarbage(email);
@@ -160,12 +163,14 @@ export class Commands {
     void this.destroyMany(mailbox, { ids, includes: ({ mailboxIds }) => mailbox.id in mailboxIds }, question, true);
   }
 
-  /** Filing a conversation from the search results leaves the user's replies in Sent, as filing it from a folder does. */
-  private withoutOwnReplies(emails: EmailSummary[]): EmailSummary[] {
-    const query = this.app.list.peek()?.query;
-    if (!query?.search || !query.isByThread) return emails;
+  /** Moving a result leaves the user's replies in Sent, as in a folder, except when deleting one that was found there. */
+  private withoutOwnReplies(emails: EmailSummary[], isDeletion = false): EmailSummary[] {
+    const list = this.app.list.peek();
+    if (!list?.query.search || !list.query.isByThread) return emails;
     const isSent = ({ mailboxIds }: EmailSummary) => mailboxIds[this.app.shown.mailboxByRole("sent")?.id ?? ""];
     const received = new Set(emails.flatMap((email) => (isSent(email) ? [] : email.threadId)));
+    const rows = new Set(isDeletion ? list.loadedIds : []);
+    for (const email of emails) if (rows.has(email.id) && isSent(email)) received.delete(email.threadId);
     return emails.filter((email) => !isSent(email) || !received.has(email.threadId));
   }
 

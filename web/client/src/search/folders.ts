@@ -2,6 +2,8 @@
 import type { Mailbox } from "../jmap/types.ts";
 import { foldText } from "../mail/addresses.ts";
 import { mailboxName } from "../mail/mailbox-name.ts";
+import { canonicalOperator } from "./operators.ts";
+import { isClosing, tokenize } from "./tokens.ts";
 
 /** The value of `in:` that names this folder in any language. */
 export function folderTerm(mailbox: Mailbox, mailboxes: Mailbox[]): string {
@@ -38,4 +40,23 @@ export function findMailbox(mailboxes: Mailbox[], path: string, isQuoted: boolea
     find(loose(path), anyName, true) ??
     find(loose(path), anyName, false)
   );
+}
+
+/** Rewrites the terms that name another folder, or none, after a rename. */
+export function withRenamedFolders(query: string, before: Mailbox[], after: Mailbox[]): string {
+  const groups: string[] = [];
+  let [rewritten, end] = ["", 0];
+  for (const { source, index, isNegated, operator, bracket, value, isExact } of tokenize(query)) {
+    const name = operator ?? groups.at(-1) ?? "";
+    if (bracket) groups.push(name);
+    else if (isClosing(source)) groups.pop();
+    else if (canonicalOperator(name) === "in") {
+      const meant = findMailbox(before, value, isExact);
+      const mailbox = after.find(({ id }) => id === meant?.id);
+      if (!mailbox || mailbox === findMailbox(after, value, isExact)) continue;
+      rewritten += `${query.slice(end, index)}${isNegated ? "-" : ""}in:${folderTerm(mailbox, after)}`;
+      end = index + source.length;
+    }
+  }
+  return rewritten + query.slice(end);
 }

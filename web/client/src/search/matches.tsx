@@ -13,7 +13,7 @@ const SNIPPETS_MAX = 50;
 
 interface Matches extends MatchedWords {
   snippet: SearchSnippet;
-  /** Attachments that matched, relative to the message that is displayed. */
+  /** Attachments of the displayed message that matched. */
   partIds: string[];
 }
 
@@ -47,21 +47,19 @@ export function MessageMatches({ email, snippet, children }: MessageMatchesProps
   return <MatchesContext.Provider value={matches}>{children}</MatchesContext.Provider>;
 }
 
-/** The matches inside an attached message, whose parts are numbered from 1 again. */
-export function AttachedMatches({ part, children }: { part: BodyPart; children: ComponentChildren }) {
+/** The matches inside an attached message. The server does not name its parts. */
+export function AttachedMatches({ children }: { children: ComponentChildren }) {
   const outer = useMatches();
   const matches = useMemo(() => {
     if (!outer) return null;
-    const prefix = `${part.partId}.`;
-    const partIds = outer.partIds.flatMap((id) => (id.startsWith(prefix) ? id.slice(prefix.length) : []));
-    return { ...outer, partIds, words: [...outer.words, ...markedWords(outer.snippet.preview)] };
+    return { ...outer, partIds: [], words: [...outer.words, ...markedWords(outer.snippet.preview)] };
   }, [outer]);
   return <MatchesContext.Provider value={matches}>{children}</MatchesContext.Provider>;
 }
 
 /** True if an attachment has matched, or something inside it. */
 export function useIsMatch({ partId }: BodyPart): boolean {
-  return useMatches()?.partIds.some((id) => id === partId || id.startsWith(`${partId}.`)) ?? false;
+  return useMatches()?.partIds.includes(partId ?? "") ?? false;
 }
 
 /** Names the attachments that matched, with the excerpt if it is from one of them. */

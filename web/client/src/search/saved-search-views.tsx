@@ -65,7 +65,7 @@ export function SavedSearchCommands({ query }: { query: string }) {
         caption={saved ? undefined : t("save")}
         onClick={() => save().catch(report)}
       />
-      {saved && <IconButton icon="trash" label={t("removeSearch")} onClick={() => remove().catch(report)} />}
+      {saved && <IconButton icon="close" label={t("removeSearch")} onClick={() => remove().catch(report)} />}
     </>
   );
 }

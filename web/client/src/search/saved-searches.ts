@@ -1,7 +1,8 @@
 /** The user's saved searches, which the server stores; see docs/reference/jmap.md. */
 import { signal } from "@preact/signals";
 import { type Arguments, type Connection, FILTER_CAPABILITIES, MethodError } from "../jmap/connection.ts";
-import type { GetResponse, Id, SetResponse } from "../jmap/types.ts";
+import type { GetResponse, Id, Mailbox, SetResponse } from "../jmap/types.ts";
+import { withRenamedFolders } from "./folders.ts";
 
 export interface SavedSearch {
   id: Id;
@@ -37,6 +38,16 @@ export class SavedSearches {
 
   rename(id: Id, name: string): Promise<void> {
     return this.set({ update: { [id]: { name } } });
+  }
+
+  /** Keeps the queries on their folders, given the user's folders before and after a rename. */
+  async followRename(before: Mailbox[], after: Mailbox[]): Promise<void> {
+    const update: Record<Id, { query: string }> = {};
+    for (const search of this.all.peek() ?? []) {
+      const query = withRenamedFolders(search.query, before, after);
+      if (query !== search.query) update[search.id] = { query };
+    }
+    if (Object.keys(update).length > 0) await this.set({ update });
   }
 
   remove(id: Id): Promise<void> {

@@ -5,6 +5,7 @@ import type { Id, Mailbox, SetError, SetResponse } from "../jmap/types.ts";
 import { deletionObstacle, folderActions } from "../mail/rule-folders.ts";
 import { quote, type Rule } from "../mail/rule-script.ts";
 import type { MailStore } from "../mail/store.ts";
+import { SavedSearches } from "../search/saved-searches.ts";
 import { t } from "../texts/index.ts";
 
 /** Returns the server's refusal, if any. */
@@ -59,7 +60,10 @@ export function createFolder(app: App, store: MailStore, parent: Mailbox | null)
 /** The rules follow the new name: see `Filters.followRenames`. */
 export async function renameFolder(app: App, store: MailStore, mailbox: Mailbox): Promise<void> {
   const title = t("renameFolder");
-  if (await checkRules(app, store, mailbox, title)) await nameFolder(app, store, title, mailbox.parentId, mailbox);
+  if (!(await checkRules(app, store, mailbox, title))) return;
+  const before = store.mailboxes.peek();
+  await nameFolder(app, store, title, mailbox.parentId, mailbox);
+  if (!store.isShared) await SavedSearches.of(app.connection).followRename(before, store.mailboxes.peek());
 }
 
 export async function deleteFolder(app: App, store: MailStore, mailbox: Mailbox): Promise<void> {

@@ -40,7 +40,7 @@ function AttachedMessage({ part, depth }: { part: BodyPart; depth: number }) {
   return (
     <>
       <MessageDetails email={email} hasSubject />
-      <AttachedMatches part={part}>
+      <AttachedMatches>
         <MessageBody email={email} depth={depth} />
       </AttachedMatches>
     </>

@@ -205,3 +205,38 @@ test("search: filing a result spares Sent and Trash, and selecting all takes onl
   await page.locator(".selection-bar").getByRole("button", { name: "Delete" }).click();
   await expectSoon(roles, ["trash", "sent", "trash", "archive"]);
 });
+
+test("search: deleting a result spares Sent, and a second click destroys nothing", { skip }, async () => {
+  await add("inbox", "Lease", "A gazebo.");
+  await add("sent", "Re: Lease", "Signed.");
+  await search("gazebo", ["Lease"]);
+  const remove = page.locator(".row").getByRole("button", { name: "Delete", includeHidden: true });
+  await remove.evaluate(async (element: HTMLElement) => {
+    element.click();
+    // The row is drawn again.
+    await new Promise((resolve) => setTimeout(resolve));
+    element.click();
+  });
+  await expectRows([]);
+  assert.equal(await page.getByText("Permanently deleted").count(), 0);
+  await search("in:trash lease", ["Lease"]);
+  await search("in:sent lease", ["Re: Lease"]);
+});
+
+test("search: a notice is shown while attachments are being indexed", { skip }, async () => {
+  let isIndexing = true;
+  await page.route("**/jmap/api", async (route) => {
+    const json = await (await route.fetch()).json();
+    for (const [method, response] of json.methodResponses) {
+      if (method === "Email/query") response.isIndexing = isIndexing || undefined;
+    }
+    await route.fulfill({ json });
+  });
+  const notice = page.getByText("Some attachments cannot be searched yet.");
+  await search("zeppelin", ["Stock"]);
+  await notice.waitFor();
+  isIndexing = false;
+  await search("reunion", ["Re: Plans"]);
+  await notice.waitFor({ state: "detached" });
+  await page.unrouteAll({ behavior: "ignoreErrors" });
+});

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { FilterCondition, Mailbox } from "../../src/jmap/types.ts";
 import { periodOf } from "../../src/search/dates.ts";
-import { folderTerm } from "../../src/search/folders.ts";
+import { folderTerm, withRenamedFolders } from "../../src/search/folders.ts";
 import { formValuesOf, queryOf } from "../../src/search/form-values.ts";
 import { findMatches } from "../../src/search/mark-matches.ts";
 import { Query } from "../../src/search/query.ts";
@@ -183,4 +183,15 @@ test("matches are marked as words, and inside others only in compounds and unspa
   assert.deepEqual(starts("Stromrech\u00adnung", "rechnung"), [5]);
   assert.deepEqual(starts("会議 明日の会議は", "会議"), [0, 6]);
   assert.deepEqual(starts("a C++\n book", "C++ > book"), [2]);
+});
+
+test("a saved query follows the rename of a folder and of its parent", () => {
+  const folders = (name: string) =>
+    [
+      { id: "F1", name, role: null, parentId: null },
+      { id: "F2", name: "Spain", role: null, parentId: "F1" },
+    ] as Mailbox[];
+  const follow = (query: string) => withRenamedFolders(query, folders("Travel"), folders("My trips"));
+  assert.equal(follow('travel -folder:"Travel/Spain" a'), 'travel -in:"My trips/Spain" a');
+  assert.equal(follow("in:(spain OR travel) travel"), 'in:(spain OR in:"My trips") travel');
 });
