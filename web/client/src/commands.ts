@@ -95,20 +95,20 @@ export class Commands {
     const moved = { emails: this.withoutOwnReplies(emails, true), bulk };
     if (!store.isShared) lazyChunk.peek()?.offerToCancel(app, moved.emails);
     const trash = store.mailboxByRole("trash");
-    const isShown = trash?.id === app.list.peek()?.query.mailboxId;
-    const isGarbage = ({ mailboxIds }: EmailState) =>
-      trash !== undefined && trash.id in mailboxIds && (isShown || Object.keys(mailboxIds).length === 1);
-    // A deleted result stays listed until the server answers. A second click must not destroy it.
-    const omitsTrash = app.list.peek()?.query.search?.omitted.length;
-    const isPermanent = !omitsTrash && (emails.length > 0 || (bulk && isShown)) && emails.every(isGarbage);
-    if (!isPermanent && !this.may("trash", given)) {
-      this.withOwnMailbox("trash", (own) => this.transfer(app.store, own, true, t("deletedToOwn"), moved));
-    } else if (!trash || !isPermanent) this.move("trash", t("deleted"), given);
-    else if (bulk) {
+    const query = app.list.peek()?.query;
+    // Only a list of the trash destroys mail. In any other, a deleted row may stay, and be deleted again.
+    const isTrashList = trash && (trash.id === query?.mailboxId || query?.search?.isConfinedTo(trash.id));
+    if (!trash || !isTrashList) {
+      if (this.may("trash", given)) this.move("trash", t("deleted"), given);
+      else this.withOwnMailbox("trash", (own) => this.transfer(app.store, own, true, t("deletedToOwn"), moved));
+      return;
+    }
+    const isGarbage = ({ mailboxIds }: EmailState) => trash.id in mailboxIds;
+    if (bulk) {
       const includes = (email: EmailState) => bulk.includes(email) && isGarbage(email);
-      const isEmptied = isShown && app.selection.isAll && !app.unreadOnly.peek();
+      const isEmptied = !query?.search && app.selection.isAll && !app.unreadOnly.peek();
       void this.destroyMany(trash, { ids: bulk.ids, includes }, t("deleteSelectedConfirm"), isEmptied);
-    } else if (app.selection.isEmpty) this.destroy(emails, trash);
+    } else if (app.selection.isEmpty) this.destroy(emails.filter(isGarbage), trash);
     else {
       // Selected rows may be out of view, and another client may have moved their mail out of the trash.
       store.readPlaces(emails.map((email) => email.id)).then(
@@ -243,6 +243,7 @@ export class Commands {
   }
 
   private destroy(emails: EmailSummary[], trash: Mailbox): void {
+    if (emails.length === 0) return;
     const store = this.app.shown;
     const { destroyed, leaving } = removalFrom(trash.id, emails);
     const inverse = store.inverseOf(leaving);

@@ -39,6 +39,12 @@ export class Query {
     return combine("AND", [{ inMailbox }, ...this.conditions]);
   }
 
+  /** True if every match is in this folder. */
+  isConfinedTo(mailboxId: Id, filter = this.filter): boolean {
+    if (!("operator" in filter)) return filter.inMailbox === mailboxId;
+    return filter.operator === "AND" && filter.conditions.some((part) => this.isConfinedTo(mailboxId, part));
+  }
+
   /** Reads up to the closing bracket. `outer` is the operator before the opening one. */
   private group(outer: string | undefined, depth: number, isNegated: boolean): Filter[] {
     const all: Filter[][] = [];

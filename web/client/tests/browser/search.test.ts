@@ -206,21 +206,45 @@ test("search: filing a result spares Sent and Trash, and selecting all takes onl
   await expectSoon(roles, ["trash", "sent", "trash", "archive"]);
 });
 
-test("search: deleting a result spares Sent, and a second click destroys nothing", { skip }, async () => {
-  await add("inbox", "Lease", "A gazebo.");
-  await add("sent", "Re: Lease", "Signed.");
-  await search("gazebo", ["Lease"]);
-  const remove = page.locator(".row").getByRole("button", { name: "Delete", includeHidden: true });
-  await remove.evaluate(async (element: HTMLElement) => {
-    element.click();
-    // The row is drawn again.
-    await new Promise((resolve) => setTimeout(resolve));
-    element.click();
+/** Clicks the only row's Delete button, and returns the notices of permanent deletions once the page is drawn. */
+async function deleteRow(): Promise<number> {
+  await page.locator(".row").getByRole("button", { name: "Delete", includeHidden: true }).dispatchEvent("click");
+  await page.evaluate(() => new Promise((resolve) => requestAnimationFrame(() => setTimeout(resolve))));
+  return page.getByText("Permanently deleted").count();
+}
+
+for (const [subject, query] of [
+  ["Lease", "gazebo"],
+  ["Permit", "in:inbox gazebo"],
+  ["Survey", "in:anywhere gazebo survey"],
+] as const) {
+  test(`search: deleting a result of "${query}" twice spares Sent, and destroys nothing`, { skip }, async () => {
+    await add("inbox", subject, "A gazebo.");
+    await add("sent", `Re: ${subject}`, "Signed.");
+    await search(query, [subject]);
+    let release = () => {};
+    const released = new Promise<void>((resolve) => {
+      release = resolve;
+    });
+    await page.route("**/jmap/api", (route) => released.then(() => route.continue()).catch(() => {}));
+    try {
+      assert.deepEqual([await deleteRow(), await deleteRow()], [0, 0]);
+    } finally {
+      release();
+      await page.unrouteAll({ behavior: "wait" });
+    }
+    await search(`in:trash ${subject}`, [subject]);
+    await search(`in:sent ${subject}`, [`Re: ${subject}`]);
   });
-  await expectRows([]);
-  assert.equal(await page.getByText("Permanently deleted").count(), 0);
-  await search("in:trash lease", ["Lease"]);
-  await search("in:sent lease", ["Re: Lease"]);
+}
+
+test("search: only a search of Trash deletes permanently", { skip }, async () => {
+  await add("trash", "Flyer", "A pergola.");
+  for (const scope of ["in:anywhere", "in:trash OR in:inbox", "in:trash"]) {
+    await search(`${scope} pergola`, ["Flyer"]);
+    assert.equal(await deleteRow(), scope === "in:trash" ? 1 : 0, scope);
+  }
+  await button("Undo").last().click();
 });
 
 test("search: a notice is shown while attachments are being indexed", { skip }, async () => {
