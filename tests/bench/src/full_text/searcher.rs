@@ -38,6 +38,9 @@ impl Searcher {
         } else {
             let mut imap = system.imap(0)?;
             imap.ok("EXAMINE INBOX")?;
+            // Mailrook has listed the messages, and has opened its word index at startup.
+            imap.ok("UID SEARCH ALL")?;
+            imap.ok("UID SEARCH TEXT qqzzqqzz")?;
             Connection::Imap(imap)
         };
         Ok(Self {
