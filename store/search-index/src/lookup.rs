@@ -152,14 +152,19 @@ fn find(
 fn find_all(index: &AccountIndex, patterns: &[TermPattern]) -> io::Result<MessageSet> {
     let mut common: Option<RoaringTreemap> = None;
     for pattern in patterns {
-        let mut found = RoaringTreemap::new();
+        // The reads of all segments start first, so that they overlap on a cold page cache.
+        let (prefixes, mut reads) = (pattern.prefixes(), Vec::new());
         for segment in index.segments.iter().flatten() {
             if common
                 .as_ref()
                 .is_none_or(|common| !common.is_disjoint(&segment.live))
             {
-                found |= segment.find(pattern)?;
+                reads.push((segment, segment.prefetch(&prefixes)?));
             }
+        }
+        let mut found = RoaringTreemap::new();
+        for (segment, offsets) in reads.iter().filter(|(_, offsets)| !offsets.is_empty()) {
+            found |= segment.find(pattern, offsets)?;
         }
         if let Some(common) = &common {
             found &= common;

@@ -16,9 +16,10 @@
 //! A read that meets damage deletes the file, and fails with [`io::ErrorKind::InvalidData`].
 
 use std::{
-    collections::BTreeMap,
+    cell::RefCell,
     fs::{self, File},
     io,
+    num::NonZeroU64,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
 };
@@ -27,7 +28,9 @@ use fst::{IntoStreamer, Streamer};
 use mailrook_search_text::{TERMS_VERSION, TermPattern};
 use mailrook_store_api::AttachmentTexts;
 use roaring::RoaringTreemap;
+use rustix::fs::{Advice, fadvise};
 use serde::{Deserialize, Serialize};
+use zstd_safe::DCtx;
 
 use crate::checkpoint::SegmentSummary;
 
@@ -36,6 +39,11 @@ pub(crate) const VERSIONS: u64 = 1 | ((TERMS_VERSION as u64) << 32);
 
 /// Maximum size of a frame, compressed or not.
 const FRAME_BYTES_MAX: u64 = 32 << 20;
+
+thread_local! {
+    // Reused, because a lookup reads many small frames.
+    static DECOMPRESSOR: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
+}
 
 /// Text that a segment covers. Each kind has its own background job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -157,32 +165,52 @@ impl Segment {
         768 + sets + 16 * self.text_offsets.len() + self.blocks.as_fst().size()
     }
 
-    /// Returns the live messages that have a matching term.
-    pub(crate) fn find(&self, pattern: &TermPattern) -> io::Result<RoaringTreemap> {
-        let prefixes = pattern.prefixes();
-        let mut by_block: BTreeMap<u64, Vec<&[u8]>> = BTreeMap::new();
-        for prefix in &prefixes {
+    /// Returns the offsets of the blocks that may have terms with these sorted prefixes, and lets
+    /// the kernel start reading them.
+    pub(crate) fn prefetch(&self, prefixes: &[Vec<u8>]) -> io::Result<Vec<u64>> {
+        let file = File::open(&self.path)?;
+        let mut offsets = Vec::new();
+        for prefix in prefixes {
+            let first = offsets.len();
             let mut blocks = self.blocks.range().ge(prefix).into_stream();
             while let Some((last_term, offset)) = blocks.next() {
-                by_block.entry(offset).or_default().push(prefix);
+                offsets.push(offset);
                 if !last_term.starts_with(prefix) {
                     break;
                 }
             }
+            if let Some(&start) = offsets.get(first) {
+                let end = blocks.next().map_or(self.bytes, |(_, offset)| offset);
+                let len = NonZeroU64::new(end.saturating_sub(start));
+                let _ = fadvise(&file, start, len, Advice::WillNeed);
+            }
         }
+        offsets.dedup();
+        Ok(offsets)
+    }
+
+    /// Returns the live messages that have a matching term in the blocks at `offsets`.
+    pub(crate) fn find(
+        &self,
+        pattern: &TermPattern,
+        offsets: &[u64],
+    ) -> io::Result<RoaringTreemap> {
+        let prefixes = pattern.prefixes();
         let file = SegmentFile::open(&self.path)?;
-        let mut found = RoaringTreemap::new();
-        for (offset, prefixes) in by_block {
-            let (terms, next) = file.frame(offset)?;
-            let mut hits = Vec::new();
+        let (mut found, mut hits) = (RoaringTreemap::new(), Vec::new());
+        for offset in offsets {
+            let (terms, next) = file.frame(*offset)?;
+            hits.clear();
             for_each_term(&terms, |term| {
-                let is_in_range = prefixes.iter().any(|prefix| term.starts_with(prefix));
+                // The first byte excludes most prefixes without a call of `memcmp`.
+                let is_in_range = (prefixes.iter())
+                    .any(|prefix| term.first() == prefix.first() && term.starts_with(prefix));
                 hits.push(is_in_range && pattern.matches(term));
             });
-            if hits.contains(&true) {
+            if let Some(last) = hits.iter().rposition(|is_hit| *is_hit) {
                 let (postings, _) = file.frame(next)?;
-                let lists = postings.split(|byte| *byte == 0).zip(hits);
-                for (list, _) in lists.filter(|(_, is_hit)| *is_hit) {
+                let lists = postings.split(|byte| *byte == 0).zip(&hits[..=last]);
+                for (list, _) in lists.filter(|(_, is_hit)| **is_hit) {
                     found.extend(self.live_ids(list));
                 }
             }
@@ -323,7 +351,9 @@ impl SegmentFile {
         }
         let size = zstd_safe::get_frame_content_size(&compressed).ok()??;
         let mut content = vec![0_u8; size.min(FRAME_BYTES_MAX) as usize];
-        zstd_safe::decompress(content.as_mut_slice(), &compressed).ok()?;
+        DECOMPRESSOR
+            .with_borrow_mut(|context| context.decompress(content.as_mut_slice(), &compressed))
+            .ok()?;
         Some((content, offset + 8 + len))
     }
 

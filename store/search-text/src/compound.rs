@@ -72,5 +72,5 @@ pub(crate) fn has_part(compound: &str, part: &WordForms, language: Language) -> 
         }
     };
     let root = part.root.as_str();
-    compound.contains(root) && compound.match_indices(root).any(|(at, _)| starts_at(at))
+    compound.match_indices(root).any(|(at, _)| starts_at(at))
 }

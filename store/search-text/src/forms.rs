@@ -110,6 +110,12 @@ impl WordForms {
             .map(|proclitic| format!("{proclitic}{}", self.root))
     }
 
+    /// True if a text contains the root. A search runs this on every compound of an account.
+    pub(crate) fn has_root_in(&self, text: &[u8]) -> bool {
+        let root = self.root.as_bytes();
+        root.is_empty() || (text.windows(root.len())).any(|part| part[0] == root[0] && part == root)
+    }
+
     /// True if `other`, from a text in `language`, is a form of the word.
     pub(crate) fn contains(&self, other: &str, language: Language) -> bool {
         let mut bare = self

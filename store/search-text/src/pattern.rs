@@ -108,6 +108,7 @@ impl Rule {
                 term.kind != TermKind::Gram as u8 || !rest.starts_with(is_combining_mark)
             }),
             Rule::Form(forms) => forms.contains(text(), term.language),
+            Rule::FormOrPart(forms) if !forms.has_root_in(term.text) => false,
             Rule::FormOrPart(forms) => {
                 let text = text();
                 forms.contains(text, term.language) || has_part(text, forms, term.language)

@@ -147,7 +147,8 @@ impl EmailSearch<'_> {
                 row: *row,
                 mailbox: *index.mailboxes(row).first().unwrap_or(&MailboxId(0)),
             };
-            let candidates: Vec<Candidate> = rows.map(candidate).collect();
+            let mut candidates: Vec<Candidate> = Vec::with_capacity(index.by_received().len());
+            candidates.extend(rows.map(candidate));
             (filter, order, found, candidates)
         };
         let is_in_order = order.by_received_alone().is_some();
