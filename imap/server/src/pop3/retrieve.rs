@@ -179,17 +179,18 @@ impl Pop3Session {
     }
 
     async fn send_lines(&mut self, stuffer: &mut DotStuffer, text: &[u8]) -> std::io::Result<()> {
-        for piece in text.chunks(FLUSH_LEN) {
-            let piece = replace_nul(piece);
-            // A full piece takes a system call anyway, and most need no copy.
-            if piece.len() == FLUSH_LEN && stuffer.try_pass(&piece) {
+        let text = replace_nul(text);
+        for (number, piece) in text.chunks(FLUSH_LEN).enumerate() {
+            let rest = &text[number * FLUSH_LEN..];
+            // A long rest is mostly base64, which needs no copy and only one system call.
+            if rest.len() >= FLUSH_LEN && stuffer.try_pass(rest) {
                 let mut head = std::mem::take(self.stream.output());
-                self.stream.send_both(&mut head, &piece).await?;
+                self.stream.send_both(&mut head, rest).await?;
                 self.stream.append_output(head);
-            } else {
-                stuffer.encode(&piece, self.stream.output());
-                self.stream.flush_if_large().await?;
+                break;
             }
+            stuffer.encode(piece, self.stream.output());
+            self.stream.flush_if_large().await?;
         }
         Ok(())
     }

@@ -566,3 +566,23 @@ async fn stls_forgets_what_came_before_it() {
     )
     .await;
 }
+
+#[tokio::test]
+async fn dot_is_doubled_anywhere_in_a_long_message() {
+    let rig = Rig::new().await;
+    let line = "a".repeat(1022);
+    let message = |at: usize, dots: &'static str| {
+        let mut all = vec![line.as_str(); 400];
+        all[..2].copy_from_slice(&["Subject: long", ""]);
+        all[at] = dots;
+        all
+    };
+    let positions = [2, 100, 250, 399];
+    let stored = positions.map(|at| message(at, ".").join("\r\n"));
+    rig.add_raw(stored).await;
+    let mut wire = logged_in(&rig).await;
+    for (number, at) in (1..).zip(positions) {
+        let sent = lines(&mut wire, &format!("RETR {number}")).await;
+        assert!(sent == message(at, ".."), "line {at}");
+    }
+}
