@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{overlap, reuse, zeroed};
 
+/// Longest line that RFC 2045 §6.8 allows, which most mail programs use.
+const USUAL_LINE_LEN: usize = 76;
+
 /// Accepts only canonical padding and trailing bits, so decoding loses nothing.
 #[cfg(any(
     target_arch = "x86_64",
@@ -94,7 +97,11 @@ impl LineFormat {
                     true => text.extend_from_slice(b"\r\n"),
                     false => text.push(b'\n'),
                 }
-                text.extend_from_slice(line);
+                // A copy of constant length needs no call of `memcpy`.
+                match <&[u8; USUAL_LINE_LEN]>::try_from(line) {
+                    Ok(usual) => text.extend_from_slice(usual),
+                    Err(_) => text.extend_from_slice(line),
+                }
             } else if range.start < end && at < range.end {
                 text.extend_from_slice(&line_break[overlap(range, at, line_break.len())]);
                 text.extend_from_slice(&line[overlap(range, start, line.len())]);
