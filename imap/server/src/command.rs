@@ -124,7 +124,7 @@ pub(crate) async fn run(
         ImapCommand::SetMetadata(set) => metadata::set(session, set).await,
         ImapCommand::Notify(set) => Box::pin(notify::run(session, set.as_ref())).await,
         ImapCommand::Close => close::close(session).await,
-        ImapCommand::Unselect => close::unselect(session),
+        ImapCommand::Unselect => close::unselect(session).await,
         ImapCommand::Expunge { uids } => expunge::run(session, uids.as_ref()).await,
         ImapCommand::Search(search) => Box::pin(search::run(session, tag, &search)).await,
         ImapCommand::Sort(sort) => Box::pin(sort::run(session, tag, &sort)).await,

@@ -11,7 +11,10 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use mailrook_imap_proto::writer::ImapResponseWriter;
-use mailrook_store_api::shard::{MailboxChanges, MailboxStatus, MessageIndexEntry};
+use mailrook_store_api::{
+    SharedBarrier,
+    shard::{MailboxChanges, MailboxStatus, MessageIndexEntry},
+};
 use mailrook_types::{ModSeq, SystemFlags, Uid, UidSet};
 
 pub(crate) use self::flag_write::FlagWrite;
@@ -281,6 +284,20 @@ pub(crate) fn all_system_flags() -> SystemFlags {
 }
 
 impl SelectedMailbox {
+    /// Makes the command end with a read of the changes if the leader has reported new messages, or
+    /// has not been asked. The change watch is not enough, because a follower's lags.
+    pub(crate) fn check_for_new_messages(&mut self) {
+        if let Some(barrier) = SharedBarrier::current()
+            && let Some(last) = barrier.last_read()
+        {
+            let has_new = last.mailbox.is_some_and(|version| {
+                (version.account, version.mailbox) == (self.account, self.id)
+                    && version.uid_next > self.uid_next
+            });
+            self.has_unreported_changes |= has_new || !barrier.covers(last.leadership);
+        }
+    }
+
     /// Records the new messages announced by an update up to `modseq`, in case that update is
     /// interrupted.
     fn announce(&mut self, arrived: &UidSet, modseq: ModSeq) {

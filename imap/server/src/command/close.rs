@@ -19,8 +19,9 @@ pub(crate) async fn close(session: &mut ImapSession) -> CommandResult {
     Ok(TaggedResponse::ok("CLOSE completed"))
 }
 
-pub(crate) fn unselect(session: &mut ImapSession) -> CommandResult {
+pub(crate) async fn unselect(session: &mut ImapSession) -> CommandResult {
     session.selected()?;
+    session.await_recent_write().await;
     session.set_selected(None);
     Ok(TaggedResponse::ok("UNSELECT completed"))
 }

@@ -79,6 +79,9 @@ pub(crate) async fn run(session: &mut ImapSession, fetch: &FetchCommand) -> Comm
         .await;
     if let Some(selected) = &mut session.selected {
         selected.fetch_pipeline = pipeline;
+        if result.is_ok() && staleness::has_open_range(selected, fetch) {
+            selected.check_for_new_messages();
+        }
     }
     result
 }

@@ -114,6 +114,7 @@ impl PreparedSearch {
             .report_while(&mut session.stream, tag, work)
             .await??;
         selected.note_sent_mod_seq(found.mod_seq.unwrap_or_default());
+        selected.check_for_new_messages();
         Ok(found)
     }
 }

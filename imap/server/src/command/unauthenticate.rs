@@ -9,6 +9,7 @@ use crate::{
 
 pub(crate) async fn run(session: &mut ImapSession, tag: &Tag) -> CommandResult {
     session.account()?;
+    session.await_recent_write().await;
     // No state of the previous user may remain.
     session.set_selected(None);
     session.account = None;

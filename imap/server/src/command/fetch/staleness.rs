@@ -26,7 +26,7 @@ pub(super) fn stale_reads(selected: &SelectedMailbox, fetch: &FetchCommand) -> S
 }
 
 /// True if the set reaches beyond the announced messages: the client asks which ones exist.
-fn has_open_range(selected: &SelectedMailbox, fetch: &FetchCommand) -> bool {
+pub(super) fn has_open_range(selected: &SelectedMailbox, fetch: &FetchCommand) -> bool {
     let SequenceSet::Ranges(ranges) = &fetch.set else {
         return false;
     };

@@ -172,6 +172,39 @@ async fn expunged_message_is_served_for_at_most_a_second() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn lagging_follower_announces_new_mail_to_a_polling_client() {
+    let (front, mut imap) = session_at_level(LEVEL).await;
+    imap.command("NOOP").await;
+    front.cluster.freeze_replicas(FRONT);
+    front.cluster.withhold_notifications();
+    for (count, command) in [
+        (21, "UID FETCH 21 BODY.PEEK[]"),
+        (22, "UID FETCH 22:* FLAGS"),
+        (23, "UID SEARCH ALL"),
+        (24, "SEARCH UNSEEN"),
+    ] {
+        append(&front, &[small(count)]).await;
+        let (output, _) = imap.command(command).await;
+        let exists = format!("* {count} EXISTS");
+        assert!(output.contains(&exists), "{command}: {output}");
+    }
+    front.cluster.end();
+}
+
+#[tokio::test(start_paused = true)]
+async fn leaving_a_mailbox_waits_for_its_recent_mark() {
+    for command in ["UNSELECT", "UNAUTHENTICATE"] {
+        let (front, mut imap) = session_at_level(LEVEL).await;
+        front.enable_recent();
+        imap.command("MOVE 10 Trash").await;
+        sleep(StaleReads::AGE_MAX).await;
+        imap.command("SELECT Trash").await;
+        assert_ne!(imap.command(command).await.1, 0, "{command}");
+        front.cluster.end();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn lagging_follower_serves_no_old_flags_and_misses_no_message() {
     let (front, mut imap) = session_at_level(LEVEL).await;
     let mut other = Client::imap(&front).await;
