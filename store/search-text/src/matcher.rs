@@ -113,7 +113,9 @@ impl KeywordMatcher {
     }
 
     fn add_phrase(&mut self, keyword: &Keyword, tokens: Vec<Token>) {
-        let is_prefix = is_prefix(keyword);
+        // A name may be incomplete, but `example.co` is not "example.com".
+        let is_name = self.fields.is_subset(Fields::ADDRESSES) && !keyword.text.contains('.');
+        let is_prefix = is_prefix(keyword) || (is_name && !keyword.is_quoted);
         let runs: Vec<&[Token]> = tokens
             .chunk_by(|one, next| one.is_unspaced && next.continues_run())
             .collect();

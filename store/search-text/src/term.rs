@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Version of the terms. Increase it with any change to the terms of a message, so that indexes are rebuilt.
-pub const TERMS_VERSION: u32 = 1;
+pub const TERMS_VERSION: u32 = 2;
 
 /// Number of characters in an n-gram. With two, 東京都 would match a text about 東京 and 京都.
 pub(crate) const GRAM_LEN: usize = 3;
@@ -180,6 +180,13 @@ fn emit_word(text: &str, token: &Token, language: Language, sink: &mut TermSink<
             token.range.start..token.range.end + signs.len(),
         );
     }
+    // "INV000789" is invoice 789.
+    let number = word.trim_start_matches(char::is_alphabetic);
+    let unpadded = number.trim_start_matches('0');
+    if number.starts_with('0') && unpadded.len() >= HALF_BYTES_MIN && unpadded.chars().all(is_digit)
+    {
+        sink(TermKind::Variant, unpadded, token.range.clone());
+    }
     let starts_with_digit = word.starts_with(is_digit);
     if let Some(at) = word.find(|c| is_digit(c) != starts_with_digit)
         && !word[at..].contains(|c| is_digit(c) == starts_with_digit)
@@ -256,7 +263,19 @@ impl Chain {
     fn emit(&self, sink: &mut TermSink<'_>) {
         if (2..=CHAIN_WORDS_MAX).contains(&self.words) {
             sink(TermKind::Variant, &self.text, self.range.clone());
+            if let Some(number) = self.bare_number() {
+                sink(TermKind::Variant, number, self.range.clone());
+            }
         }
+    }
+
+    /// Returns `1.2.3` for "v1.2.3", and `1234` for "1,234.50".
+    fn bare_number(&self) -> Option<&str> {
+        let (whole, fraction) = self.text.split_once(['.', ','])?;
+        if let Some(version) = self.text.strip_prefix('v') {
+            return version.starts_with(is_digit).then_some(version);
+        }
+        (self.words > 2 && fraction.len() <= 2 && whole.chars().all(is_digit)).then_some(whole)
     }
 }
 

@@ -163,6 +163,34 @@ fn numbers_match_whole() {
 }
 
 #[test]
+fn numbers_are_found_without_padding_prefix_or_cents() {
+    check(
+        "789 = INV-000789 | 789 = INV000789 | 789 ! 100789 | 1.2.3 = v1.2.3 | 1.2.3 ! v11.2.3
+        | 1234 = $1,234.50 | 1234 = 1.234,50 | 1234 ! 1,234,567.50",
+    );
+}
+
+#[test]
+fn a_hyphenated_name_may_be_incomplete() {
+    let text = message("From: anne-marie@example.com\r\n\r\nhello\r\n");
+    assert!(finds("anne-mar", Field::From.into(), &text));
+    assert!(!finds("\"anne-mar\"", Field::From.into(), &text));
+    assert!(!finds("example.co", Field::From.into(), &text));
+}
+
+#[test]
+fn control_characters_do_not_hide_the_words_of_a_file() {
+    for line in ["fig\0,walnut", "\x1b[1;32mwalnut\x1b[0m"] {
+        let text = message(&format!(
+            "Content-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\n\r\nhello\r\n\
+            --b\r\nContent-Type: application/octet-stream; name=a.csv\r\n\r\n\
+            first ingredient,second ingredient\r\n{line}\r\n--b--\r\n"
+        ));
+        assert!(finds("walnut", Field::Attachment.into(), &text), "{line:?}");
+    }
+}
+
+#[test]
 fn a_complete_address_matches_only_itself() {
     check(
         "ann@client.example = <Ann@Client.example>. | ann@client.example = 请联系ann@client.example谢谢

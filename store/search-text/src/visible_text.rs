@@ -13,6 +13,9 @@ use crate::{
 /// Bytes at the start of a part that show whether it is text.
 const SNIFF_BYTES: usize = 1 << 10;
 
+/// Start of a terminal's control sequence (ECMA-48 §5.4).
+const CSI: &str = "\x1b[";
+
 /// Elements without an end tag (HTML §13.1.2).
 const VOID_ELEMENTS: &[&str] = &[
     "area", "base", "br", "col", "embed", "hr", "img", "input", "link", "meta", "source", "track",
@@ -51,6 +54,7 @@ pub(crate) fn visible_text(
         _ if delsp.is_some_and(|value| value.eq_ignore_ascii_case("yes")) => {
             text.replace(" \n", "")
         }
+        _ if text.contains(CSI) => remove_control_sequences(&text),
         _ => text,
     })
 }
@@ -66,8 +70,27 @@ fn decode(body: &[u8], part: &BodyPart) -> String {
     }
 }
 
+/// Removes the colour codes of a log, whose final letter would join the next word.
+fn remove_control_sequences(text: &str) -> String {
+    let mut pieces = text.split(CSI);
+    let mut kept = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let rest = piece.trim_start_matches(|c: char| matches!(c, '0'..='?'));
+        kept.push_str(
+            rest.strip_prefix(|c: char| c.is_ascii_alphabetic())
+                .unwrap_or(piece),
+        );
+    }
+    kept
+}
+
 fn is_binary(start: &str) -> bool {
-    start.contains('\0') || start.starts_with("%PDF-") || start.starts_with("{\\rtf")
+    // A database export may have a stray NUL. Compressed data has one control character in nine.
+    let controls = start.matches(|c: char| c.is_ascii_control() && !c.is_whitespace());
+    let has_many_controls = controls.count() * 32 > start.chars().count();
+    (start.contains('\0') && has_many_controls)
+        || start.starts_with("%PDF-")
+        || start.starts_with("{\\rtf")
 }
 
 /// Removes attributes, and elements that are not displayed. One that is never closed stays, because
