@@ -5,6 +5,7 @@
 //! implements [`ConsensusGroup`](crate::ConsensusGroup). openraft's types are confined to this
 //! module and the log codec.
 
+mod applied_leader;
 pub(crate) mod catch_up;
 mod commit_pacer;
 mod group_calls;

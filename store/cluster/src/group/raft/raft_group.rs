@@ -315,11 +315,11 @@ impl RaftGroup {
         let runtime = tokio::runtime::Handle::current();
         let barrier = ReadBarrier::new(
             raft.clone(),
+            log.clone(),
             Arc::clone(&replica_state),
             TermCheck::new(shard, Arc::clone(&options.network)),
             state.timers.read_barrier.clone(),
             Arc::clone(&progress),
-            runtime.clone(),
             options.fault_injection,
         );
         let position = log.last().max(state.applied().log_id);

@@ -16,16 +16,19 @@ use std::{
 
 use futures::{TryFutureExt, future::join};
 use openraft::{
+    async_runtime::watch::WatchReceiver,
     error::{Fatal, LinearizableReadError, RaftError},
-    raft::linearizable_read::LinearizerOption,
+    raft::linearizable_read::{Linearizer, LinearizerOption},
 };
 use parking_lot::Mutex;
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{
+    applied_leader::membership_if_applied,
+    group_log::GroupLog,
     replica_state::ReplicaState,
     term_check::{TermCheck, TermConfirmation},
-    types::{Raft, RaftTypes},
+    types::{Raft, RaftTypes, StoredMembership, Vote},
 };
 use crate::{
     FaultInjection, GroupError,
@@ -111,9 +114,18 @@ impl SharedRounds {
     }
 }
 
+/// A leader's state after a barrier began.
+struct ReadIndex {
+    vote: Vote,
+    members: Arc<StoredMembership>,
+    /// `None` if the index is known to be applied.
+    linearizer: Option<Linearizer<RaftTypes>>,
+}
+
 /// Read barriers of one group.
 pub(super) struct ReadBarrier {
     raft: Raft,
+    log: GroupLog,
     replica_state: Arc<ReplicaState>,
     term_check: TermCheck,
     shared_rounds: SharedRounds,
@@ -126,21 +138,22 @@ pub(super) struct ReadBarrier {
 impl ReadBarrier {
     pub(super) fn new(
         raft: Raft,
+        log: GroupLog,
         replica_state: Arc<ReplicaState>,
         term_check: TermCheck,
         timer: ProgressTimer,
         progress: Arc<ApplyProgress>,
-        runtime: tokio::runtime::Handle,
         fault_injection: Option<FaultInjection>,
     ) -> ReadBarrier {
         ReadBarrier {
             raft,
+            log,
             replica_state,
             term_check,
             shared_rounds: SharedRounds::default(),
             timer,
             progress,
-            runtime,
+            runtime: tokio::runtime::Handle::current(),
             fault_injection,
         }
     }
@@ -226,6 +239,60 @@ impl ReadBarrier {
         deadline: Instant,
         is_confirmed: &AtomicBool,
     ) -> Result<bool, GroupError> {
+        let index = match self.applied_read_index() {
+            // Boxed, so that the shortcut does not carry this state.
+            None => Box::pin(self.request_read_index()).await?,
+            applied => applied,
+        };
+        let Some(ReadIndex {
+            vote,
+            members,
+            linearizer,
+        }) = index
+        else {
+            return Ok(false);
+        };
+        let configs = members.membership().get_joint_config();
+        if confirmation.is_some_and(|given| !given.completes_quorum(vote, configs)) {
+            return Ok(false);
+        }
+        let confirmed = async {
+            if confirmation.is_none() {
+                let heartbeat = || self.send_heartbeat();
+                self.term_check
+                    .confirm(vote, configs, deadline, heartbeat)
+                    .await;
+            }
+            is_confirmed.store(true, Ordering::Relaxed);
+            match linearizer {
+                Some(linearizer) => linearizer.await_ready(&self.raft).await.map(drop),
+                None => Ok(()),
+            }
+        };
+        let term_ended = self
+            .replica_state
+            .wait_until(|state| !state.is_in_term(&vote));
+        tokio::select! {
+            biased;
+            ended = term_ended => ended.map(|()| false),
+            applied = confirmed => applied.map(|()| true).map_err(stopped),
+        }
+    }
+
+    /// Returns the read index without asking openraft's task, if the whole log is applied.
+    fn applied_read_index(&self) -> Option<ReadIndex> {
+        let (vote, log_end) = (self.replica_state.leader_vote()?, self.log.last()?);
+        let metrics = self.raft.metrics();
+        let members = membership_if_applied(&metrics.borrow_watched(), vote, log_end)?;
+        Some(ReadIndex {
+            vote,
+            members,
+            linearizer: None,
+        })
+    }
+
+    /// Asks openraft's task for the read index. Returns `None` if the attempt must be repeated.
+    async fn request_read_index(&self) -> Result<Option<ReadIndex>, GroupError> {
         // Under a valid lease, openraft returns the read index without sending anything. It is the
         // commit index, or a new leader's first entry. Safety does not depend on the lease.
         let option = LinearizerOption::new(None, true).with_wait_timeout(LEASE_RETRY_INTERVAL);
@@ -244,35 +311,18 @@ impl ReadBarrier {
                 });
             }
             Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
-                return Ok(false);
+                return Ok(None);
             }
             Err(RaftError::Fatal(fatal)) => return Err(stopped(fatal)),
         };
         if !vote.committed || linearizer.read_log_id().log_id().leader_id != vote.leader_id {
-            return Ok(false);
+            return Ok(None);
         }
-        let configs = members.membership().get_joint_config();
-        if confirmation.is_some_and(|given| !given.completes_quorum(vote, configs)) {
-            return Ok(false);
-        }
-        let confirmed = async {
-            if confirmation.is_none() {
-                let heartbeat = || self.send_heartbeat();
-                self.term_check
-                    .confirm(vote, configs, deadline, heartbeat)
-                    .await;
-            }
-            is_confirmed.store(true, Ordering::Relaxed);
-            linearizer.await_ready(&self.raft).await
-        };
-        let term_ended = self
-            .replica_state
-            .wait_until(|state| !state.is_in_term(&vote));
-        tokio::select! {
-            biased;
-            ended = term_ended => ended.map(|()| false),
-            applied = confirmed => applied.map(|_| true).map_err(stopped),
-        }
+        Ok(Some(ReadIndex {
+            vote,
+            members,
+            linearizer: Some(linearizer),
+        }))
     }
 
     async fn send_heartbeat(&self) {
