@@ -8,6 +8,7 @@ use std::{
     },
 };
 
+use futures::future::BoxFuture;
 use mailrook_kv::StateMachine;
 use mailrook_sizing::MemoryShare;
 use mailrook_transport::ClusterNetwork;
@@ -256,7 +257,17 @@ impl RaftGroup {
     ///
     /// On return, a sole voter is either leader with all committed entries applied, log-only, or stopped
     /// because it failed to become leader. Any other replica may not know its leader yet.
-    pub(crate) async fn start(options: RaftGroupOptions) -> Result<Arc<RaftGroup>, GroupError> {
+    ///
+    /// Boxed, so that openraft's core is compiled once, with this crate's optimization level. An
+    /// `async fn` is compiled again in the crates that await it.
+    #[inline(never)]
+    pub(crate) fn start(
+        options: RaftGroupOptions,
+    ) -> BoxFuture<'static, Result<Arc<RaftGroup>, GroupError>> {
+        Box::pin(RaftGroup::start_unboxed(options))
+    }
+
+    async fn start_unboxed(options: RaftGroupOptions) -> Result<Arc<RaftGroup>, GroupError> {
         let group = Arc::new(RaftGroup::build(&options).await?);
         // Not supervised: each task waits for one event, the end of this replica.
         let replica_state = Arc::clone(&group.replica_state);
