@@ -80,6 +80,23 @@ impl WordMatches {
         (self.indexed.contains(message) && !matches.possible.contains(message)).then_some(false)
     }
 
+    /// Returns the messages that may match some keyword, now or after extraction.
+    pub fn candidates(&self) -> MessageSet {
+        let (mut ranges, mut next) = (self.unextracted.0.clone(), 0_u64);
+        for &(first, last) in &self.indexed.0 {
+            if next < first {
+                ranges.push((next, first - 1));
+            }
+            next = last.saturating_add(1);
+        }
+        ranges.push((next, u64::MAX));
+        for keyword in &self.keywords {
+            ranges.extend_from_slice(&keyword.certain.0);
+            ranges.extend_from_slice(&keyword.possible.0);
+        }
+        MessageSet::from_ranges(ranges)
+    }
+
     /// True if the message may have documents that neither the index nor a scan can search yet.
     pub fn awaits_extraction(&self, message: MessageId) -> bool {
         self.extracts && (!self.indexed.contains(message) || self.unextracted.contains(message))
@@ -101,6 +118,24 @@ impl MessageSet {
             }
         }
         MessageSet(ranges)
+    }
+
+    /// Unites inclusive ranges of IDs.
+    pub fn from_ranges(mut ranges: Vec<(u64, u64)>) -> MessageSet {
+        ranges.sort();
+        ranges.dedup_by(|next, run| {
+            let joins = next.0 <= run.1.saturating_add(1);
+            if joins {
+                run.1 = run.1.max(next.1);
+            }
+            joins
+        });
+        MessageSet(ranges)
+    }
+
+    /// Inclusive ranges of IDs, ascending and disjoint.
+    pub fn ranges(&self) -> &[(u64, u64)] {
+        &self.0
     }
 
     /// True if the set has the message.

@@ -9,6 +9,7 @@
 
 mod account_index;
 mod batch;
+mod block_filter;
 mod checkpoint;
 mod erasure;
 mod extraction;

@@ -140,8 +140,8 @@ fn find(
         });
     }
     Ok(WordMatches {
-        indexed: MessageSet::from_ascending(index.covered(Content::Words)),
-        unextracted: MessageSet::from_ascending(index.missing(Content::Attachments)),
+        indexed: message_set(&index.covered(Content::Words)),
+        unextracted: message_set(&index.missing(Content::Attachments)),
         extracts: index.is_wanted(Content::Attachments),
         backlog: index.backlog().saturating_add(lag),
         keywords: matches,
@@ -153,13 +153,13 @@ fn find_all(index: &AccountIndex, patterns: &[TermPattern]) -> io::Result<Messag
     let mut common: Option<RoaringTreemap> = None;
     for pattern in patterns {
         // The reads of all segments start first, so that they overlap on a cold page cache.
-        let (prefixes, mut reads) = (pattern.prefixes(), Vec::new());
+        let (prefixes, infixes, mut reads) = (pattern.prefixes(), pattern.infixes(), Vec::new());
         for segment in index.segments.iter().flatten() {
             if common
                 .as_ref()
                 .is_none_or(|common| !common.is_disjoint(&segment.live))
             {
-                reads.push((segment, segment.prefetch(&prefixes)?));
+                reads.push((segment, segment.prefetch(&prefixes, &infixes)?));
             }
         }
         let mut found = RoaringTreemap::new();
@@ -171,7 +171,20 @@ fn find_all(index: &AccountIndex, patterns: &[TermPattern]) -> io::Result<Messag
         }
         common = Some(found);
     }
-    Ok(MessageSet::from_ascending(common.unwrap_or_default()))
+    Ok(message_set(&common.unwrap_or_default()))
+}
+
+/// Converts a bitmap run by run.
+fn message_set(ids: &RoaringTreemap) -> MessageSet {
+    let mut ranges = Vec::new();
+    for (high, bitmap) in ids.bitmaps() {
+        let id = |low: u32| (u64::from(high) << 32) | u64::from(low);
+        let mut runs = bitmap.iter();
+        while let Some(run) = runs.next_range() {
+            ranges.push((id(*run.start()), id(*run.end())));
+        }
+    }
+    MessageSet::from_ranges(ranges)
 }
 
 /// Returns `None` if the message may have documents that are not extracted.

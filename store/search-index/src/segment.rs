@@ -17,6 +17,7 @@
 
 use std::{
     cell::RefCell,
+    collections::BTreeMap,
     fs::{self, File},
     io,
     num::NonZeroU64,
@@ -27,18 +28,22 @@ use std::{
 use fst::{IntoStreamer, Streamer};
 use mailrook_search_text::{TERMS_VERSION, TermPattern};
 use mailrook_store_api::AttachmentTexts;
+use parking_lot::Mutex;
 use roaring::RoaringTreemap;
 use rustix::fs::{Advice, fadvise};
 use serde::{Deserialize, Serialize};
 use zstd_safe::DCtx;
 
-use crate::checkpoint::SegmentSummary;
+use crate::{block_filter::BlockFilter, checkpoint::SegmentSummary};
 
 /// Version of this format and of the terms, as in the trailer.
 pub(crate) const VERSIONS: u64 = 1 | ((TERMS_VERSION as u64) << 32);
 
 /// Maximum size of a frame, compressed or not.
 const FRAME_BYTES_MAX: u64 = 32 << 20;
+
+/// Maximum size of adjacent blocks in one hint. Linux cuts a hint to the device's read-ahead size.
+const PREFETCH_BYTES_MAX: u64 = 128 << 10;
 
 thread_local! {
     // Reused, because a lookup reads many small frames.
@@ -91,6 +96,8 @@ pub(crate) struct Segment {
     /// Length and checksum of the entries, which identify the segment in a checkpoint.
     entries_head: u64,
     blocks: fst::Map<Vec<u8>>,
+    /// Filters of the blocks that searches have read, by offset.
+    filters: Mutex<BTreeMap<u64, Box<BlockFilter>>>,
 }
 
 impl Segment {
@@ -111,6 +118,7 @@ impl Segment {
             base: base_id(&entries),
             entries_head: file.entries_head()?.1,
             blocks,
+            filters: Mutex::default(),
         })
     }
 
@@ -140,6 +148,7 @@ impl Segment {
             base: summary.base,
             entries_head,
             blocks: fst::Map::new(blocks).map_err(|_| file.discard())?,
+            filters: Mutex::default(),
         }))
     }
 
@@ -162,30 +171,53 @@ impl Segment {
     /// Approximate size of this summary.
     pub(crate) fn memory_bytes(&self) -> usize {
         let sets = 4 * self.entry_count as usize;
-        768 + sets + 16 * self.text_offsets.len() + self.blocks.as_fst().size()
+        let filters = self.filters.lock().len() * (32 + size_of::<BlockFilter>());
+        768 + sets + filters + 16 * self.text_offsets.len() + self.blocks.as_fst().size()
     }
 
-    /// Returns the offsets of the blocks that may have terms with these sorted prefixes, and lets
-    /// the kernel start reading them.
-    pub(crate) fn prefetch(&self, prefixes: &[Vec<u8>]) -> io::Result<Vec<u64>> {
+    /// Returns the offsets of the blocks that may have terms with one of these sorted prefixes and
+    /// one of the infixes, and lets the kernel start reading them.
+    pub(crate) fn prefetch(
+        &self,
+        prefixes: &[Vec<u8>],
+        infixes: &[Vec<u8>],
+    ) -> io::Result<Vec<u64>> {
         let file = File::open(&self.path)?;
-        let mut offsets = Vec::new();
+        let filters = self.filters.lock();
+        let mut extents: Vec<(u64, u64)> = Vec::new();
         for prefix in prefixes {
-            let first = offsets.len();
             let mut blocks = self.blocks.range().ge(prefix).into_stream();
-            while let Some((last_term, offset)) = blocks.next() {
-                offsets.push(offset);
-                if !last_term.starts_with(prefix) {
+            let mut next_block = || {
+                let (last_term, offset) = blocks.next()?;
+                Some((offset, last_term.starts_with(prefix)))
+            };
+            let mut block = next_block();
+            while let Some((start, continues)) = block {
+                block = next_block();
+                if filters
+                    .get(&start)
+                    .is_none_or(|filter| filter.may_contain(infixes))
+                {
+                    extents.push((start, block.map_or(self.bytes, |(end, _)| end)));
+                }
+                if !continues {
                     break;
                 }
             }
-            if let Some(&start) = offsets.get(first) {
-                let end = blocks.next().map_or(self.bytes, |(_, offset)| offset);
-                let len = NonZeroU64::new(end.saturating_sub(start));
-                let _ = fadvise(&file, start, len, Advice::WillNeed);
-            }
         }
-        offsets.dedup();
+        extents.dedup();
+        let offsets: Vec<u64> = extents.iter().map(|(start, _)| *start).collect();
+        extents.dedup_by(|next, run| {
+            let joins = run.1 == next.0 && next.1.saturating_sub(run.0) <= PREFETCH_BYTES_MAX;
+            if joins {
+                run.1 = next.1;
+            }
+            joins
+        });
+        for (start, end) in extents {
+            let len = NonZeroU64::new(end.saturating_sub(start));
+            let _ = fadvise(&file, start, len, Advice::WillNeed);
+        }
         Ok(offsets)
     }
 
@@ -195,13 +227,22 @@ impl Segment {
         pattern: &TermPattern,
         offsets: &[u64],
     ) -> io::Result<RoaringTreemap> {
-        let prefixes = pattern.prefixes();
+        let (prefixes, infixes) = (pattern.prefixes(), pattern.infixes());
+        let mut filters = self.filters.lock();
         let file = SegmentFile::open(&self.path)?;
         let (mut found, mut hits) = (RoaringTreemap::new(), Vec::new());
         for offset in offsets {
             let (terms, next) = file.frame(*offset)?;
+            let filter = filters.entry(*offset).or_insert_with(|| {
+                let mut filter = Box::<BlockFilter>::default();
+                for_each_term(&terms, |term, shared| filter.add(term, shared));
+                filter
+            });
+            if !filter.may_contain(&infixes) {
+                continue;
+            }
             hits.clear();
-            for_each_term(&terms, |term| {
+            for_each_term(&terms, |term, _| {
                 // The first byte excludes most prefixes without a call of `memcmp`.
                 let is_in_range = (prefixes.iter())
                     .any(|prefix| term.first() == prefix.first() && term.starts_with(prefix));
@@ -245,7 +286,7 @@ impl Segment {
         let (postings, _) = file.frame(next)?;
         let mut lists = postings.split(|byte| *byte == 0);
         let mut block = Vec::new();
-        for_each_term(&terms, |term| {
+        for_each_term(&terms, |term, _| {
             block.push((
                 term.to_vec(),
                 self.live_ids(lists.next().unwrap_or_default()),
@@ -288,14 +329,15 @@ pub(crate) fn checksum(offset: u64, bytes: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-fn for_each_term(mut bytes: &[u8], mut each: impl FnMut(&[u8])) {
+/// Passes on each term, with the number of bytes that it shares with its predecessor.
+fn for_each_term(mut bytes: &[u8], mut each: impl FnMut(&[u8], usize)) {
     let mut term: Vec<u8> = Vec::new();
     while let [shared, len, rest @ ..] = bytes
         && let Some((suffix, rest)) = rest.split_at_checked(usize::from(*len))
     {
         term.truncate(usize::from(*shared));
         term.extend_from_slice(suffix);
-        each(&term);
+        each(&term, term.len() - suffix.len());
         bytes = rest;
     }
 }

@@ -47,6 +47,20 @@ impl TermPattern {
         prefixes
     }
 
+    /// Returns byte strings, one of which each matching term contains.
+    pub fn infixes(&self) -> Vec<Vec<u8>> {
+        let mut infixes = Vec::new();
+        for (_, rule) in &self.rules {
+            let text = match rule {
+                Rule::Exact(text) | Rule::Prefix(text) => text,
+                Rule::Form(forms) | Rule::FormOrPart(forms) => &forms.root,
+            };
+            infixes.push(text.as_bytes().to_vec());
+        }
+        infixes.dedup();
+        infixes
+    }
+
     /// True if the set contains an encoded term.
     pub fn matches(&self, term: &[u8]) -> bool {
         Term::decode(term).is_some_and(|term| {

@@ -1,6 +1,9 @@
 //! Index of an account's emails.
 
-use mailrook_store_api::shard::{EmailLocation, EmailRecord};
+use mailrook_store_api::{
+    MessageSet,
+    shard::{EmailLocation, EmailRecord},
+};
 use mailrook_types::{MailboxId, MessageId, ModSeq, SystemFlags, ThreadId, Timestamp, Uid};
 
 use super::interner::{InternedId, InternedSet, Interner};
@@ -189,6 +192,29 @@ impl AccountIndex {
         self.by_received.iter().map(|at| &self.rows[*at as usize])
     }
 
+    /// Like [`AccountIndex::by_received`] for some emails, without visiting the others.
+    pub(crate) fn select_by_received(&self, messages: &MessageSet) -> Vec<&EmailRow> {
+        let (mut selected, mut rest) = (Vec::<&EmailRow>::new(), &self.rows[..]);
+        for &(first, last) in messages.ranges() {
+            // Ids are distinct, so their difference bounds the distance between two rows.
+            let distance = rest
+                .first()
+                .map_or(0, |row| first.saturating_sub(row.message.0));
+            let near = &rest[..distance.min(rest.len() as u64) as usize];
+            rest = &rest[near.partition_point(|row| row.message.0 < first)..];
+            let rows = rest.iter().take_while(|row| row.message.0 <= last);
+            selected.extend(rows.filter(|row| self.has_mailboxes(row)));
+        }
+        selected.sort_by_key(|row| order_key(row));
+        selected
+    }
+
+    /// Greatest id of an email.
+    pub(crate) fn newest(&self) -> Option<MessageId> {
+        let row = self.rows.iter().rfind(|row| self.has_mailboxes(row))?;
+        Some(row.message)
+    }
+
     /// Mailboxes of an email, ascending.
     pub(crate) fn mailboxes(&self, row: &EmailRow) -> &[MailboxId] {
         self.mailboxes.get(row.mailboxes)
@@ -311,6 +337,28 @@ mod tests {
         let rows = index.by_received();
         rows.map(|row| (row.message, index.mailboxes(row).to_vec()))
             .collect()
+    }
+
+    #[test]
+    fn search_selects_hits_and_unindexed_emails_by_date() {
+        use mailrook_store_api::{KeywordMatches, WordMatches};
+
+        let emails = (1..=12_u64).map(|id| email(id, -(id as i64), &[1], SystemFlags::NONE));
+        let mut index = AccountIndex::new(ModSeq::ZERO, emails);
+        index.apply(ModSeq::ZERO, &[], &[MessageId(12)]);
+        let words = WordMatches {
+            indexed: MessageSet::from_ranges(vec![(6, 10), (2, 4), (7, 8)]),
+            unextracted: MessageSet::from_ascending([7]),
+            keywords: vec![KeywordMatches {
+                certain: MessageSet::from_ascending([3, 4]),
+                possible: MessageSet::from_ascending([3, 9]),
+            }],
+            ..WordMatches::default()
+        };
+        let rows = index.select_by_received(&words.candidates());
+        let ids: Vec<u64> = rows.iter().map(|row| row.message.0).collect();
+        assert_eq!(ids, [11, 9, 7, 5, 4, 3, 1]);
+        assert_eq!(index.newest(), Some(MessageId(11)));
     }
 
     proptest! {

@@ -119,6 +119,22 @@ impl EmailFilter {
         }
     }
 
+    /// True if no email matches without one of the searched words or phrases.
+    pub(crate) fn requires_word(&self) -> bool {
+        self.node_requires_word(&self.root)
+    }
+
+    fn node_requires_word(&self, node: &FilterNode) -> bool {
+        match node {
+            FilterNode::Message(test) => {
+                matches!(self.message_tests[*test], MessageTest::FullText(..))
+            }
+            FilterNode::All(nodes) => nodes.iter().any(|node| self.node_requires_word(node)),
+            FilterNode::Any(nodes) => nodes.iter().all(|node| self.node_requires_word(node)),
+            FilterNode::Constant(_) | FilterNode::Row(_) | FilterNode::Not(_) => false,
+        }
+    }
+
     /// Initial results, with every message test unknown.
     pub(crate) fn unknown_results(&self) -> MessageResults {
         vec![MatchResult::Unknown; self.message_tests.len()].into()

@@ -123,6 +123,8 @@ impl EmailSearch<'_> {
         let methods = account.methods;
         let store = &*methods.store;
         let index = account.index().await?;
+        let newest = index.get().newest();
+        let words = self.find_words(account, newest).await?;
         let (filter, order, mut found, mut candidates) = {
             let index = index.get();
             let filter = EmailFilter::compile(self.filter, &index)?;
@@ -138,8 +140,8 @@ impl EmailSearch<'_> {
                 is_indexing: false,
                 is_by_email: filter.is_by_email && order.is_by_email && !self.collapse_threads,
             };
-            let rows = possible_rows(&index, &filter, &order);
             if order.by_received_alone().is_some() && filter.message_tests.is_empty() {
+                let rows = possible_rows(index.by_received(), &filter, &order);
                 found.emails = self.results(rows).take(self.wanted).collect();
                 return Ok(found);
             }
@@ -147,21 +149,21 @@ impl EmailSearch<'_> {
                 row: *row,
                 mailbox: *index.mailboxes(row).first().unwrap_or(&MailboxId(0)),
             };
-            let mut candidates: Vec<Candidate> = Vec::with_capacity(index.by_received().len());
-            candidates.extend(rows.map(candidate));
+            let candidates: Vec<Candidate> = if filter.requires_word() {
+                let rows = index.select_by_received(&words.candidates()).into_iter();
+                possible_rows(rows, &filter, &order)
+                    .map(candidate)
+                    .collect()
+            } else {
+                let rows = index.by_received();
+                possible_rows(rows, &filter, &order)
+                    .map(candidate)
+                    .collect()
+            };
             (filter, order, found, candidates)
         };
         let is_in_order = order.by_received_alone().is_some();
         if !filter.message_tests.is_empty() {
-            let newest = candidates.iter().map(|one| one.row.message).max();
-            let words = match newest {
-                Some(newest) if !filter.searched.is_empty() => {
-                    store
-                        .find_words(account.id, newest, filter.searched.clone())
-                        .await
-                }
-                _ => WordMatches::default(),
-            };
             let scan = EmailScan {
                 store,
                 account: account.id,
@@ -187,6 +189,23 @@ impl EmailSearch<'_> {
         let rows = candidates.iter().map(|candidate| &candidate.row);
         found.emails = self.results(rows).collect();
         Ok(found)
+    }
+
+    /// Looks up the filter's words and phrases in the word index.
+    async fn find_words(
+        &self,
+        account: &MailAccount<'_>,
+        newest: Option<MessageId>,
+    ) -> Result<WordMatches, MethodError> {
+        // The account's index may change during the lookup, so the row tests are compiled after it.
+        let searched = EmailFilter::compile(self.filter, &AccountIndex::default())?.searched;
+        let store = &*account.methods.store;
+        Ok(match newest {
+            Some(newest) if !searched.is_empty() => {
+                store.find_words(account.id, newest, searched).await
+            }
+            _ => WordMatches::default(),
+        })
     }
 
     /// Emails of the matching rows; only the first of each thread if threads are collapsed.
@@ -237,11 +256,10 @@ impl EmailSearch<'_> {
 
 /// Emails that may match according to the index, sorted if the index provides the sort order.
 fn possible_rows<'i>(
-    index: &'i AccountIndex,
+    mut rows: impl DoubleEndedIterator<Item = &'i EmailRow>,
     filter: &EmailFilter,
     order: &EmailOrder,
 ) -> impl Iterator<Item = &'i EmailRow> {
-    let mut rows = index.by_received();
     let is_descending = order.by_received_alone() == Some(false);
     let ordered = std::iter::from_fn(move || match is_descending {
         true => rows.next_back(),
