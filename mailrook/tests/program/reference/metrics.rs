@@ -31,6 +31,7 @@ const SECTIONS: &[(&str, &str)] = &[
         "disk_ log_ store_ peer_ catch_ scrub_ shard_ gc_ leader_ clock_ move",
     ),
     ("Caches", "cache_"),
+    ("Word index", "word_index_"),
     ("Migration", "migration backend_"),
     ("Web Push", "web_push_"),
     ("LDAP", "ldap_"),
