@@ -23,12 +23,21 @@ def values(key):
 
 
 def allowed_calls():
-    listing = subprocess.run(["systemd-analyze", "syscall-filter"], capture_output=True, text=True, check=True).stdout
-    blocks = [[line.strip() for line in block.splitlines() if "#" not in line] for block in listing.split("\n\n")]
+    listing = subprocess.run(
+        ["systemd-analyze", "syscall-filter"], capture_output=True, text=True, check=True
+    ).stdout
+    blocks = [
+        [line.strip() for line in block.splitlines() if "#" not in line]
+        for block in listing.split("\n\n")
+    ]
     groups = {block[0]: block[1:] for block in blocks if block}
 
     def expand(names):
-        return {call for name in names for call in (expand(groups[name]) if name.startswith("@") else [name])}
+        return {
+            call
+            for name in names
+            for call in (expand(groups[name]) if name.startswith("@") else [name])
+        }
 
     allowed = expand(["@default"])
     for value in values("SystemCallFilter"):

@@ -35,7 +35,11 @@ def paragraph(text, style=""):
 
 
 def row(*cells):
-    return "<table:table-row>" + "".join(f"<table:table-cell>{cell}</table:table-cell>" for cell in cells) + "</table:table-row>"
+    return (
+        "<table:table-row>"
+        + "".join(f"<table:table-cell>{cell}</table:table-cell>" for cell in cells)
+        + "</table:table-row>"
+    )
 
 
 def table(rows):
@@ -46,33 +50,52 @@ def frame(content, attributes=""):
     return f'<draw:frame svg:width="17cm" svg:height="12cm" {attributes}><draw:text-box>{content}</draw:text-box></draw:frame>'
 
 
-COMMON = [*map(paragraph, SENTENCES), paragraph('Water<text:span text:style-name="red">melon</text:span> &amp; lime')]
+COMMON = [
+    *map(paragraph, SENTENCES),
+    paragraph('Water<text:span text:style-name="red">melon</text:span> &amp; lime'),
+]
 NOTE = paragraph("Marginal remark")
 CELLS = row(paragraph("Left"), paragraph("Right"))
-LETTER = "".join([
-    *COMMON,
-    paragraph(f'Anchor<text:note text:note-class="footnote"><text:note-body>{NOTE}</text:note-body></text:note> point'),
-    paragraph('Follow<text:tab/>this<text:line-break/><text:a xlink:href="https://example.org/concealed">link</text:a>'),
-    paragraph("Donau&#173;dampf&#173;schiff&#173;fahrt is very well-established", "narrow"),
-    paragraph("这句话很长所以必须换行才能放下", "narrow"),
-    paragraph("SPACED TITLE", "wide"),
-    table(CELLS),
-])
-NUMBERS = "".join(f'<table:table-cell office:value-type="float" office:value="{value}"/>' for value in (4711, 12.5, 3.217))
-SHEET = table("".join([
-    # This string spans two records of an .xls file.
-    row(paragraph("ещё " * 1100 + "конец")),
-    *map(row, COMMON),
-    CELLS,
-    row(f"<office:annotation>{NOTE}</office:annotation>"),
-    f"<table:table-row>{NUMBERS}</table:table-row>",
-]))
+LETTER = "".join(
+    [
+        *COMMON,
+        paragraph(
+            f'Anchor<text:note text:note-class="footnote"><text:note-body>{NOTE}</text:note-body></text:note> point'
+        ),
+        paragraph(
+            'Follow<text:tab/>this<text:line-break/><text:a xlink:href="https://example.org/concealed">link</text:a>'
+        ),
+        paragraph("Donau&#173;dampf&#173;schiff&#173;fahrt is very well-established", "narrow"),
+        paragraph("这句话很长所以必须换行才能放下", "narrow"),
+        paragraph("SPACED TITLE", "wide"),
+        table(CELLS),
+    ]
+)
+NUMBERS = "".join(
+    f'<table:table-cell office:value-type="float" office:value="{value}"/>'
+    for value in (4711, 12.5, 3.217)
+)
+SHEET = table(
+    "".join(
+        [
+            # This string spans two records of an .xls file.
+            row(paragraph("ещё " * 1100 + "конец")),
+            *map(row, COMMON),
+            CELLS,
+            row(f"<office:annotation>{NOTE}</office:annotation>"),
+            f"<table:table-row>{NUMBERS}</table:table-row>",
+        ]
+    )
+)
 SPEAKER_NOTES = frame(NOTE, 'presentation:class="notes"')
-SLIDES = f'<draw:page>{frame("".join(COMMON))}<presentation:notes>{SPEAKER_NOTES}</presentation:notes></draw:page>'
+SLIDES = f"<draw:page>{frame(''.join(COMMON))}<presentation:notes>{SPEAKER_NOTES}</presentation:notes></draw:page>"
 
 
 def convert(source, kind, body, formats):
-    declarations = " ".join(f'xmlns:{prefix}="urn:oasis:names:tc:opendocument:xmlns:{name}:1.0"' for prefix, name in NAMESPACES.items())
+    declarations = " ".join(
+        f'xmlns:{prefix}="urn:oasis:names:tc:opendocument:xmlns:{name}:1.0"'
+        for prefix, name in NAMESPACES.items()
+    )
     source.write_text(
         f'<?xml version="1.0" encoding="UTF-8"?><office:document {declarations} xmlns:xlink="http://www.w3.org/1999/xlink" '
         f'office:version="1.3" office:mimetype="application/vnd.oasis.opendocument.{kind}">'
@@ -81,7 +104,10 @@ def convert(source, kind, body, formats):
     )
     for extension in formats.split():
         profile = f"-env:UserInstallation=file://{source.parent}/profile"
-        subprocess.run(["soffice", profile, "--headless", "--convert-to", extension, "--outdir", HERE, source], check=True)
+        subprocess.run(
+            ["soffice", profile, "--headless", "--convert-to", extension, "--outdir", HERE, source],
+            check=True,
+        )
 
 
 def stream(content, entries=""):
@@ -104,8 +130,17 @@ def write_pdf(name, streams):
 def write_excessive_pdfs():
     # 1 GiB of content, and a billion forms.
     runs = zlib.compress(zlib.compress(b"\x81\x81" * (1 << 17) + b"\x00\x80\x80"))
-    write_pdf("bomb.pdf", [stream(runs, "/Filter[/FlateDecode/FlateDecode/RunLengthDecode/RunLengthDecode]")])
-    write_pdf("slow.pdf", [stream(b"/X Do " * 10, f"/Subtype/Form/Resources<</XObject<</X {n} 0 R>>>>") for n in range(9, 18)])
+    write_pdf(
+        "bomb.pdf",
+        [stream(runs, "/Filter[/FlateDecode/FlateDecode/RunLengthDecode/RunLengthDecode]")],
+    )
+    write_pdf(
+        "slow.pdf",
+        [
+            stream(b"/X Do " * 10, f"/Subtype/Form/Resources<</XObject<</X {n} 0 R>>>>")
+            for n in range(9, 18)
+        ],
+    )
 
 
 def main():
@@ -118,7 +153,15 @@ def main():
     (HERE / "slides.ppt.gz").write_bytes(gzip.compress((HERE / "slides.ppt").read_bytes(), mtime=0))
     (HERE / "slides.ppt").unlink()
     for name, password in (("restricted.pdf", ""), ("locked.pdf", "secret")):
-        options = ["--object-streams=generate", "--encrypt", password, "owner", "128", "--use-aes=y", "--"]
+        options = [
+            "--object-streams=generate",
+            "--encrypt",
+            password,
+            "owner",
+            "128",
+            "--use-aes=y",
+            "--",
+        ]
         subprocess.run(["qpdf", *options, HERE / "letter.pdf", HERE / name], check=True)
 
 
