@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Writes the documents in this folder from sentences.txt, with LibreOffice 7.4.
 
-Needs Debian's libreoffice-writer-nogui, libreoffice-calc-nogui, libreoffice-impress-nogui, fonts-dejavu-core, fonts-noto-core,
-fonts-wqy-microhei and qpdf.
+Needs Debian's libreoffice-writer-nogui, libreoffice-calc-nogui, libreoffice-impress-nogui,
+fonts-dejavu-core, fonts-noto-core, fonts-wqy-microhei and qpdf.
 """
 
 import gzip
@@ -16,17 +16,26 @@ SENTENCES = (HERE / "sentences.txt").read_text().splitlines()
 NAMESPACES = {name: name for name in ("office", "text", "table", "style", "presentation")}
 NAMESPACES |= {"draw": "drawing", "fo": "xsl-fo-compatible", "svg": "svg-compatible"}
 STYLES = """
-<office:styles><style:default-style style:family="paragraph"><style:text-properties fo:font-family="Noto Serif"
- style:font-family-complex="DejaVu Sans" style:font-family-asian="WenQuanYi Micro Hei"/></style:default-style></office:styles>
+<office:styles><style:default-style style:family="paragraph">\
+<style:text-properties fo:font-family="Noto Serif"
+ style:font-family-complex="DejaVu Sans" style:font-family-asian="WenQuanYi Micro Hei"/>\
+</style:default-style></office:styles>
 <office:automatic-styles>
-<style:style style:name="red" style:family="text"><style:text-properties fo:color="#ff0000"/></style:style>
-<style:style style:name="wide" style:family="paragraph"><style:text-properties fo:letter-spacing="3pt"/></style:style>
-<style:style style:name="rtl" style:family="paragraph"><style:paragraph-properties style:writing-mode="rl-tb"/></style:style>
-<style:style style:name="narrow" style:family="paragraph"><style:paragraph-properties fo:margin-right="14cm"/></style:style>
-<style:page-layout style:name="A4"><style:page-layout-properties fo:page-width="21cm" fo:page-height="29.7cm" fo:margin="2cm"/></style:page-layout>
+<style:style style:name="red" style:family="text"><style:text-properties fo:color="#ff0000"/>\
+</style:style>
+<style:style style:name="wide" style:family="paragraph">\
+<style:text-properties fo:letter-spacing="3pt"/></style:style>
+<style:style style:name="rtl" style:family="paragraph">\
+<style:paragraph-properties style:writing-mode="rl-tb"/></style:style>
+<style:style style:name="narrow" style:family="paragraph">\
+<style:paragraph-properties fo:margin-right="14cm"/></style:style>
+<style:page-layout style:name="A4">\
+<style:page-layout-properties fo:page-width="21cm" fo:page-height="29.7cm" fo:margin="2cm"/>\
+</style:page-layout>
 </office:automatic-styles>
 <office:master-styles><style:master-page style:name="{master}" style:page-layout-name="A4">
-<style:header><text:p>Running header</text:p></style:header></style:master-page></office:master-styles>
+<style:header><text:p>Running header</text:p></style:header></style:master-page>\
+</office:master-styles>
 """
 
 
@@ -43,11 +52,17 @@ def row(*cells):
 
 
 def table(rows):
-    return f'<table:table table:name="Ledger"><table:table-column table:number-columns-repeated="2"/>{rows}</table:table>'
+    return (
+        '<table:table table:name="Ledger">'
+        f'<table:table-column table:number-columns-repeated="2"/>{rows}</table:table>'
+    )
 
 
 def frame(content, attributes=""):
-    return f'<draw:frame svg:width="17cm" svg:height="12cm" {attributes}><draw:text-box>{content}</draw:text-box></draw:frame>'
+    return (
+        f'<draw:frame svg:width="17cm" svg:height="12cm" {attributes}>'
+        f"<draw:text-box>{content}</draw:text-box></draw:frame>"
+    )
 
 
 COMMON = [
@@ -60,7 +75,8 @@ LETTER = "".join(
     [
         *COMMON,
         paragraph(
-            f'Anchor<text:note text:note-class="footnote"><text:note-body>{NOTE}</text:note-body></text:note> point'
+            'Anchor<text:note text:note-class="footnote">'
+            f"<text:note-body>{NOTE}</text:note-body></text:note> point"
         ),
         paragraph(
             'Follow<text:tab/>this<text:line-break/><text:a xlink:href="https://example.org/concealed">link</text:a>'
@@ -88,7 +104,10 @@ SHEET = table(
     )
 )
 SPEAKER_NOTES = frame(NOTE, 'presentation:class="notes"')
-SLIDES = f"<draw:page>{frame(''.join(COMMON))}<presentation:notes>{SPEAKER_NOTES}</presentation:notes></draw:page>"
+SLIDES = (
+    f"<draw:page>{frame(''.join(COMMON))}"
+    f"<presentation:notes>{SPEAKER_NOTES}</presentation:notes></draw:page>"
+)
 
 
 def convert(source, kind, body, formats):
@@ -97,7 +116,8 @@ def convert(source, kind, body, formats):
         for prefix, name in NAMESPACES.items()
     )
     source.write_text(
-        f'<?xml version="1.0" encoding="UTF-8"?><office:document {declarations} xmlns:xlink="http://www.w3.org/1999/xlink" '
+        '<?xml version="1.0" encoding="UTF-8"?>'
+        f'<office:document {declarations} xmlns:xlink="http://www.w3.org/1999/xlink" '
         f'office:version="1.3" office:mimetype="application/vnd.oasis.opendocument.{kind}">'
         + STYLES.format(master="Standard" if kind == "text" else "Default")
         + f"<office:body><office:{kind}>{body}</office:{kind}></office:body></office:document>"
@@ -115,10 +135,13 @@ def stream(content, entries=""):
 
 
 def write_pdf(name, streams):
-    """Writes three pages. The first of `streams` is object 8, and the content of the second page."""
+    """Writes three pages. The first of `streams` is object 8, the content of the second page."""
     objects = [
         b"<</Type/Catalog/Pages 2 0 R>>",
-        b"<</Type/Pages/Kids[3 0 R 4 0 R 5 0 R]/Resources<</Font<</F<</BaseFont/Courier>>>>/XObject<</X 9 0 R>>>>>>",
+        (
+            b"<</Type/Pages/Kids[3 0 R 4 0 R 5 0 R]"
+            b"/Resources<</Font<</F<</BaseFont/Courier>>>>/XObject<</X 9 0 R>>>>>>"
+        ),
         *(b"<</Type/Page/Contents %d 0 R>>" % number for number in (6, 8, 7)),
         *(stream(b"BT /F 9 Tf (%s)Tj ET" % word) for word in (b"prologue", b"epilogue")),
         *streams,
