@@ -1,6 +1,6 @@
 //! Password checks at external back ends.
 
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use mailrook_sasl::Password;
@@ -9,7 +9,11 @@ use mailrook_store_api::{
     meta::{BackendRecord, ExternalHome},
 };
 use mailrook_types::Address;
-use tokio::{sync::Semaphore, time::timeout};
+use parking_lot::Mutex;
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, timeout},
+};
 
 use crate::{LoginFailure, login::log_unavailable};
 
@@ -17,6 +21,11 @@ use crate::{LoginFailure, login::log_unavailable};
 const CHECKS_MAX: usize = 64;
 /// Timeout for a password check. Dovecot delays its response to a failed login by up to 15 seconds.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(25);
+/// Time for which submission accepts a stored password without asking its back end again.
+pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_secs(300);
+
+/// User, and the fingerprint of a password.
+pub(crate) type PasswordKey = (Address, [u8; 16]);
 
 /// Verifies a password by logging in to an external back end.
 pub trait BackendPasswordChecker: Send + Sync + 'static {
@@ -35,6 +44,8 @@ pub trait BackendPasswordChecker: Send + Sync + 'static {
 pub(crate) struct BackendPasswords {
     checker: Arc<dyn BackendPasswordChecker>,
     slots: Semaphore,
+    /// Time of the last check of each correct password. Guesses add no entry.
+    checked_at: Mutex<HashMap<PasswordKey, Instant>>,
 }
 
 impl BackendPasswords {
@@ -42,7 +53,21 @@ impl BackendPasswords {
         BackendPasswords {
             checker,
             slots: Semaphore::new(CHECKS_MAX),
+            checked_at: Mutex::default(),
         }
+    }
+
+    /// True unless the password was checked within [`RECHECK_INTERVAL`].
+    pub(crate) fn is_recheck_due(&self, key: &PasswordKey) -> bool {
+        let checked_at = self.checked_at.lock().get(key).copied();
+        checked_at.is_none_or(|at| at.elapsed() >= RECHECK_INTERVAL)
+    }
+
+    /// Postpones the next check of a correct password by [`RECHECK_INTERVAL`].
+    pub(crate) fn postpone_recheck(&self, key: PasswordKey) {
+        let (mut checked_at, now) = (self.checked_at.lock(), Instant::now());
+        checked_at.retain(|_, at| now.duration_since(*at) < RECHECK_INTERVAL);
+        checked_at.insert(key, now);
     }
 
     /// True if the back end accepts the password for the user `address`.

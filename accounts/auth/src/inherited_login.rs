@@ -6,7 +6,8 @@
 //! password change.
 //!
 //! If a back end later accepts a different password, the user has changed it there. The new one is
-//! then stored with a new version, which ends the sessions of the old one.
+//! then stored with a new version, which ends the sessions of the old one. Submission is not proxied,
+//! so until the cutover it also asks the back end if the stored password is still valid.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -17,8 +18,8 @@ use mailrook_sasl::{
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
     meta::{
-        AccountHome, AccountRecord, Credential, CredentialScope, ExternalHome, ForeignPassword,
-        LoginAccount, LoginTarget, NewAccount, inherited_verifier, meta_command,
+        AccountHome, AccountRecord, BackendCredentials, Credential, CredentialScope, ExternalHome,
+        ForeignPassword, LoginAccount, LoginTarget, NewAccount, inherited_verifier, meta_command,
     },
 };
 use mailrook_types::{Address, Feature};
@@ -26,6 +27,7 @@ use tokio::time::timeout;
 
 use crate::{
     AccountChangeError, LoginFailure, LoginServices,
+    backend_passwords::PasswordKey,
     directory_reads::feature_level,
     login::{log_unavailable, needs_second_factor, passwords_for_scope},
     password_changes::renew_password,
@@ -36,7 +38,7 @@ use crate::{
 /// Timeout for writing the hashed password. After a timeout, the next login tries again.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Login whose plaintext password matches none of the account's native verifiers.
+/// Login with a plaintext password that may have come from another server.
 pub(crate) struct InheritedLogin<'a> {
     pub(crate) password: &'a Password,
     pub(crate) client: Option<IpAddr>,
@@ -193,6 +195,43 @@ impl InheritedLogin<'_> {
         Ok(index.map(|index| (account, index)))
     }
 
+    /// True if the account's back end now refuses this password, which matches the inherited one.
+    /// An outage of the back end revokes nothing.
+    pub(crate) async fn is_revoked(&self, record: &AccountRecord) -> Result<bool, LoginFailure> {
+        let backends = self.logins.foreign_passwords.backends.as_ref();
+        let (Some(home), Some(backends)) = (record.home.external(), backends) else {
+            return Ok(false);
+        };
+        let key = self.key(&record.address);
+        if !backends.is_recheck_due(&key) {
+            return Ok(false);
+        }
+        let backend = self.directory.backend(&home.backend).await;
+        let backend = backend.map_err(|error| log_unavailable(&error))?;
+        // Providers that need OAuth refuse every account password.
+        let checks_passwords = backend.is_some_and(|known| {
+            known.backend.takes_logins()
+                && matches!(
+                    known.backend.credentials,
+                    None | Some(BackendCredentials::Master { .. })
+                )
+        });
+        if !checks_passwords {
+            return Ok(false);
+        }
+        let verdict = self.is_accepted_at(home, &record.address).await;
+        if verdict.is_err() {
+            // A back end that hangs must not delay every login.
+            backends.postpone_recheck(key);
+        }
+        Ok(verdict == Ok(false))
+    }
+
+    fn key(&self, address: &Address) -> PasswordKey {
+        let fingerprint = self.logins.cache.fingerprint(self.password.as_sent());
+        (address.clone(), fingerprint)
+    }
+
     async fn matches_hash(&self, account: &Address, hash: &str) -> Result<bool, LoginFailure> {
         let hash = match ForeignHash::parse(hash) {
             Ok(hash) => hash,
@@ -220,7 +259,11 @@ impl InheritedLogin<'_> {
             return Err(log_unavailable(&"this node cannot log in to back ends"));
         };
         let accepted = backends.accepts(home, address, self.password, self.client, self.directory);
-        accepted.await
+        let is_accepted = accepted.await?;
+        if is_accepted {
+            backends.postpone_recheck(self.key(address));
+        }
+        Ok(is_accepted)
     }
 
     /// True if another password may have sessions: a native one, or one that awaits its conversion.

@@ -13,8 +13,8 @@ use mailrook_sasl::{ChannelBindings, Password};
 use mailrook_store_api::{
     AccountDirectory,
     meta::{
-        AccountHome, AccountRecord, Backend, BackendEndpoint, BackendRecord, BackendTls,
-        Credential,
+        AccountHome, AccountRecord, Backend, BackendCredentials, BackendEndpoint, BackendRecord,
+        BackendSecret, BackendTls, Credential,
         CredentialScope::{self, Browser, Imap, Jmap, Pop3, Smtp},
         ExternalHome, MetaCommand, MetaReply, NewAccount,
     },
@@ -28,6 +28,7 @@ use crate::{
     BackendPasswordChecker, ForeignPasswords, LoggedInUser, LoginContext, LoginDriver,
     LoginFailure::{self, Credentials, Unavailable},
     LoginServices, LoginStep, REVOCATION_DELAY_MAX, RevocationWatcher,
+    backend_passwords::RECHECK_INTERVAL,
     browser_tests::{Front, change, cluster, main_password},
     confirm_login, import_hash, learn_password,
     password_changes::RENEWALS_MAX,
@@ -457,6 +458,43 @@ async fn submission_asks_the_back_end_once_and_follows_its_changes() {
     assert_eq!(site.log_in(Imap, "third").await, Err(Credentials));
     assert_eq!(site.log_in(Imap, "second").await, Ok(()));
     assert!(site.offers_scram().await);
+}
+
+#[tokio::test]
+async fn submission_refuses_a_stored_password_that_the_back_end_has_revoked() {
+    let site = Site::with_ann(import_hash("main", HASH).ok(), at_old()).await;
+    for (at_backend, expected, checks) in [
+        (Some("changed"), Err(Credentials), 2),
+        (Some("ﬁle"), Ok(()), 3),
+        (None, Ok(()), 4),
+        (Some("changed"), Err(Credentials), 6),
+    ] {
+        site.set_old_password(at_backend);
+        for _ in 0..2 {
+            assert_eq!(site.log_in(Smtp, "ﬁle").await, expected);
+        }
+        assert_eq!(site.checks(), checks);
+        tokio::time::pause();
+        tokio::time::advance(RECHECK_INTERVAL).await;
+        tokio::time::resume();
+    }
+}
+
+#[tokio::test]
+async fn oauth_provider_revokes_no_imported_password() {
+    let site = Site::with_ann(import_hash("main", HASH).ok(), at_old()).await;
+    let mut record = site.cluster.backend("old").await.unwrap().unwrap();
+    record.backend.credentials = Some(BackendCredentials::OAuthClient {
+        token_url: "https://old.test/token".to_owned(),
+        client_id: "id".to_owned(),
+        client_secret: BackendSecret::new("secret"),
+    });
+    let put = MetaCommand::PutBackend {
+        backend: Box::new(record.backend),
+        epoch_before: record.epoch,
+    };
+    change(&site.cluster, put).await;
+    assert_eq!(site.log_in(Smtp, "ﬁle").await, Ok(()));
 }
 
 #[tokio::test]

@@ -406,6 +406,12 @@ impl LoginDriver {
                 SaslStep::Check(check) if self.is_for_backend(&check, logins) => {
                     return Box::pin(self.forward_password(check, logins)).await;
                 }
+                SaslStep::Check(check) if self.scope == CredentialScope::Smtp => {
+                    match Box::pin(self.check_for_submission(check, logins, directory)).await {
+                        Ok(verdict) => self.exchange.provide_password_verdict(verdict),
+                        Err(failure) => return LoginStep::Failed(failure),
+                    }
+                }
                 SaslStep::Check(check) => match self.check_caches(&check, logins) {
                     Some(verdict) => self.exchange.provide_password_verdict(verdict),
                     None => match Box::pin(self.check_password(check, logins, directory)).await {
@@ -596,6 +602,37 @@ impl LoginDriver {
 
     fn client(&self) -> Option<IpAddr> {
         self.attempt.map(|attempt| attempt.address)
+    }
+
+    /// Checks a password, and refuses an inherited one that its back end no longer accepts.
+    async fn check_for_submission(
+        &mut self,
+        check: PasswordCheck,
+        logins: &LoginServices,
+        directory: &dyn AccountDirectory,
+    ) -> Result<PasswordVerdict, LoginFailure> {
+        let password = check.password().clone();
+        let secret = check.fingerprint(&logins.cache);
+        let verdict = match self.check_caches(&check, logins) {
+            Some(verdict) => verdict,
+            None => Box::pin(self.check_password(check, logins, directory)).await?,
+        };
+        let inherited = InheritedLogin {
+            password: &password,
+            client: self.client(),
+            logins,
+            directory,
+        };
+        if let (Some(account), Some(matched)) = (&self.account, verdict.credential())
+            && let Some((index, _)) = inherited_password(&account.record, self.scope)
+            && self.known_passwords.get(matched) == Some(&index)
+            && inherited.is_revoked(&account.record).await?
+        {
+            self.has_plaintext = true;
+            self.update_attempt(|attempt| attempt.with_secret(secret));
+            return Ok(PasswordVerdict::WRONG);
+        }
+        Ok(verdict)
     }
 
     /// Checks a password that was not found in any cache.

@@ -395,11 +395,26 @@ fn finish_add(
         &json!({"account": account, "password": generated, "changed": changed}),
         text,
     );
+    if changed {
+        warn_of_hidden_mail(&account.user, context);
+    }
     named.map_err(|why| {
         CliError::Refused(format!(
             "the account was added without its name: {why}; set it with `mailrook account name`"
         ))
     })
+}
+
+/// Warns if a new account has taken its address over from the domain's back end.
+fn warn_of_hidden_mail(user: &Address, context: &Context) {
+    let domains = crate::domain::all(context).unwrap_or_default();
+    let own = domains.into_iter().find(|info| info.domain == user.domain);
+    if let Some(backend) = own.and_then(|info| info.backend) {
+        context.output.warn(&format!(
+            "{user} is hosted in this cluster, and no longer sees any mail at back end {backend}; \
+             to keep the user there, run `mailrook backend assign {backend} {user}`"
+        ));
+    }
 }
 
 /// Sends a call that changes one account, and prints the message that `said` builds.

@@ -167,3 +167,28 @@ fn migrate_aliases_adds_what_it_can_and_names_the_rest() {
     assert_eq!(again["counts"]["unchanged"], 7, "{again}");
     assert_eq!(dev.end(Signal::TERM), Some(0));
 }
+
+#[test]
+fn unchecked_addresses_and_hidden_mailboxes_are_reported() {
+    let dev = Dev::start(&[], &[]);
+    let run = |command: &str, status: i32| {
+        let (code, printed, said) = dev.admin(&Vec::from_iter(command.split(' ')));
+        assert_eq!(code, status, "{command}: {printed}{said}");
+        said
+    };
+    assert!(run("migrate check", 1).contains("no address was checked"));
+    run("migrate check --skip-addresses", 0);
+
+    // A back end that never answers.
+    let old = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = old.local_addr().unwrap();
+    run(&format!("backend add old --imap plaintext://{address}"), 0);
+    run("domain add old.test", 0);
+    assert!(!run("account add --no-password ann@old.test", 0).contains("back end"));
+    run("backend assign old old.test", 0);
+    let warning = run("account add --no-password ben@old.test", 0);
+    let remedy = "backend assign old ben@old.test";
+    assert!(warning.contains(remedy), "{warning}");
+    run(remedy, 0);
+    assert_eq!(dev.end(Signal::TERM), Some(0));
+}

@@ -40,6 +40,24 @@ pub struct Note {
 }
 
 impl Translation {
+    /// Makes the commands leave the accounts' mail on a back end, instead of creating empty mailboxes.
+    pub fn assign_accounts(&mut self, backend: &str) {
+        for command in self.commands.iter_mut().chain(&mut self.script_commands) {
+            let words = Vec::from_iter(command.iter().map(String::as_str));
+            let (mut assigning, rest) = match words.as_slice() {
+                ["account", "add", "--no-password", rest @ ..] => {
+                    (vec!["backend", "assign", backend], rest)
+                }
+                ["account", "import", rest @ ..] => {
+                    (vec!["account", "import", "--backend", backend], rest)
+                }
+                _ => continue,
+            };
+            assigning.extend_from_slice(rest);
+            *command = assigning.into_iter().map(str::to_owned).collect();
+        }
+    }
+
     /// Formats the translation as a POSIX shell script, with the notes as comments. The script
     /// runs all commands, and fails if any of them did.
     pub fn to_script(&self) -> String {

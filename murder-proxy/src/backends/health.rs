@@ -9,7 +9,7 @@ use mailrook_admin_types::{BackendProbe, Finding, Severity, Subsystem};
 use mailrook_imap_server::ProxiedProtocol;
 use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_store_api::{AccountDirectory, meta::BackendRecord};
-use mailrook_types::Domain;
+use mailrook_types::{Address, Domain};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -39,6 +39,8 @@ pub(super) struct BackendHealth(Mutex<BTreeMap<String, BackendState>>);
 pub(super) enum LoginOutcome {
     Accepted,
     Rejected,
+    /// The back end refused its own credentials for this user, so the server itself is up.
+    MasterRefused,
     Unavailable(String),
 }
 
@@ -54,6 +56,10 @@ struct BackendState {
     master_streak: Option<(u32, Instant, String)>,
     /// Epoch of the settings to which `master_streak` applies.
     master_epoch: u64,
+    /// Last user for whom the credentials of `master_epoch` worked.
+    master_accepted: Option<Address>,
+    /// Users in `master_streak`; at most [`FAILED_LOGINS_MIN`].
+    master_refused: Vec<Address>,
 }
 
 #[derive(Debug, Default)]
@@ -191,6 +197,7 @@ impl BackendHealth {
         match outcome {
             LoginOutcome::Accepted => counts.accepted += 1,
             LoginOutcome::Rejected => counts.rejected += 1,
+            LoginOutcome::MasterRefused => counts.unavailable += 1,
             LoginOutcome::Unavailable(error) => {
                 counts.unavailable += 1;
                 counts.streak = Some((streak.saturating_add(1), Instant::now(), error));
@@ -202,9 +209,31 @@ impl BackendHealth {
 
     /// Records a login with the back end's own credentials, and its error if they were missing or
     /// refused.
-    pub(super) fn record_master_login(&self, record: &BackendRecord, error: Option<String>) {
+    pub(super) fn record_master_login(
+        &self,
+        record: &BackendRecord,
+        user: &Address,
+        error: Option<String>,
+    ) {
         let mut states = self.0.lock();
         let state = states.entry(record.backend.name.clone()).or_default();
+        if state.master_epoch != record.epoch {
+            state.master_accepted = None;
+        }
+        if error.is_none() {
+            state.master_accepted = Some(user.clone());
+            state.master_refused.clear();
+        } else if state.master_refused.contains(user) {
+            // The credentials work for another user, so the back end may not know this one.
+            let works_for_another =
+                (state.master_accepted.as_ref()).is_some_and(|other| other != user);
+            if works_for_another && !matches!(state.master_streak, Some((FAILED_LOGINS_MIN.., ..)))
+            {
+                return;
+            }
+        } else if state.master_refused.len() < FAILED_LOGINS_MIN as usize {
+            state.master_refused.push(user.clone());
+        }
         let streak = state.master_streak.take().map_or(0, |(count, ..)| count);
         // Missing credentials fail every such login, so one is proof enough.
         let count = match record.backend.credentials {

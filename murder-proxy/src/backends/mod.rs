@@ -79,7 +79,8 @@ impl BackendProxy for ExternalBackends {
                 // Other errors are outages, which say nothing about the credentials.
                 if !has_credentials || error.is_none_or(is_refusal) {
                     let error = error.map(ToString::to_string);
-                    self.health.record_master_login(&login.backend, error);
+                    self.health
+                        .record_master_login(&login.backend, &login.address, error);
                 }
             }
             let (outcome, result) = match result {
@@ -92,7 +93,10 @@ impl BackendProxy for ExternalBackends {
                 }
                 Err(error) => {
                     tracing::info!(user = %login.address, backend, %error, "cannot forward a login to its back end");
-                    let outcome = LoginOutcome::Unavailable(error.to_string());
+                    let outcome = match error {
+                        ClientError::LoginRefused(_) => LoginOutcome::MasterRefused,
+                        other => LoginOutcome::Unavailable(other.to_string()),
+                    };
                     (outcome, Err(LoginFailure::Unavailable))
                 }
             };

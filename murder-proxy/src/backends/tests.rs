@@ -351,6 +351,25 @@ async fn refused_master_credentials_are_reported_although_passwords_work() {
     }
     let problems = front.problems().await.concat();
     assert!(problems.contains("app passwords and masters"), "{problems}");
+
+    // Once they have worked for another user, one user's refusals are no problem, but those of many are.
+    let record = front.cluster.backend("old").await.unwrap().unwrap();
+    let record_login = |n: u32, error: Option<String>| {
+        let user = Address::parse(&format!("user{n}@example.test")).unwrap();
+        front
+            .proxy
+            .health
+            .record_master_login(&record, &user, error);
+    };
+    record_login(0, None);
+    for _ in 0..5 {
+        front.connect().await.expect(&login, UNAVAILABLE).await;
+    }
+    for n in 1..5 {
+        assert!(front.problems().await.is_empty());
+        record_login(n, Some("refused".to_owned()));
+    }
+    assert_eq!(front.problems().await.len(), 1);
 }
 
 #[test]

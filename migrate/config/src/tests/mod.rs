@@ -511,3 +511,26 @@ fn ldap_maps_and_databases_point_to_the_ldap_section() {
         );
     }
 }
+
+#[test]
+fn accounts_of_a_live_migration_stay_on_the_back_end() {
+    let mut translation = translate_files(&[
+        (
+            "main.cf",
+            "virtual_mailbox_domains = a.test\nvirtual_mailbox_maps = hash:/etc/postfix/boxes\n",
+        ),
+        ("boxes", "ann@a.test ann/\n"),
+        (
+            "dovecot.conf",
+            "passdb {\n  driver = passwd-file\n  args = /etc/dovecot/users\n}\n",
+        ),
+        ("users", "bob@a.test:{PLAIN}a long secret::::::\n"),
+    ]);
+    translation.assign_accounts("old");
+    for list in [&translation.commands, &translation.script_commands] {
+        let text = list.concat().join(" ");
+        assert!(text.contains("backend assign old ann@a.test"), "{text}");
+        assert!(text.contains("import --backend old --scheme "), "{text}");
+        assert!(!text.contains("account add"), "{text}");
+    }
+}

@@ -33,6 +33,9 @@ pub struct Arguments {
     /// Directory with the old server's dovecot.conf, such as a copy of /etc/dovecot
     #[arg(long, value_name = "DIR")]
     dovecot: Option<PathBuf>,
+    /// Pass without comparing addresses, if the old MTA is not Postfix
+    #[arg(long, conflicts_with = "postfix")]
+    skip_addresses: bool,
     #[command(flatten)]
     selection: Selection,
 }
@@ -54,7 +57,14 @@ pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<(), CliErr
     context
         .output
         .print(&findings.to_json(), || findings.to_text());
-    findings.result()
+    findings.result()?;
+    // A check of selected accounts makes no claim about the site.
+    if postfix.is_none() && arguments.selection.is_empty() && !arguments.skip_addresses {
+        let why = "no address was checked, so mail may bounce; pass --postfix, or compare \
+                   `mailrook alias list` with the old server and pass --skip-addresses";
+        return Err(CliError::Refused(why.to_owned()));
+    }
+    Ok(())
 }
 
 async fn check(
