@@ -130,7 +130,7 @@ pub enum BackupError {
     #[error(
         "{cause}. Nothing is pruned until this snapshot is intact again. To abandon the snapshot, \
          delete its file if it exists, then run `mailrook backup verify` and `mailrook backup \
-         create`, which needs free space"
+         create` or, on a full disk, `mailrook backup prune`"
     )]
     PruneBlocked {
         /// Error from reading the snapshot.

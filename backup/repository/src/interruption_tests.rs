@@ -6,7 +6,7 @@ use std::{
     ops::Range,
     sync::{
         Arc,
-        atomic::{AtomicI64, Ordering},
+        atomic::{AtomicBool, AtomicI64, Ordering},
     },
 };
 
@@ -24,6 +24,8 @@ const HOUR_MS: i64 = 3600 * 1000;
 struct MortalStorage {
     storage: Arc<dyn Storage>,
     changes_left: AtomicI64,
+    /// True if only empty files fit, until a pack is removed.
+    is_full: AtomicBool,
 }
 
 impl MortalStorage {
@@ -62,6 +64,10 @@ impl Storage for MortalStorage {
 
     fn write(&self, name: &str, content: Bytes) -> Result<(), BackupError> {
         self.change()?;
+        if !content.is_empty() && self.is_full.load(Ordering::SeqCst) {
+            let target = "test".to_owned();
+            return Err(BackupError::Full { target });
+        }
         self.storage.write(name, content)
     }
 
@@ -77,6 +83,9 @@ impl Storage for MortalStorage {
 
     fn remove(&self, name: &str) -> Result<(), BackupError> {
         self.change()?;
+        if name.starts_with("packs/") {
+            self.is_full.store(false, Ordering::SeqCst);
+        }
         self.storage.remove(name)
     }
 
@@ -91,17 +100,55 @@ impl Storage for MortalStorage {
     }
 }
 
-fn mortal_writer(site: &Site, changes: u64) -> Result<BackupWriter, BackupError> {
-    let storage = Arc::new(MortalStorage {
+fn mortal_storage(site: &Site, changes: u64) -> Result<Arc<MortalStorage>, BackupError> {
+    Ok(Arc::new(MortalStorage {
         storage: storage::open(&site.target)?,
         changes_left: AtomicI64::new(changes as i64 + 1),
-    });
+        is_full: AtomicBool::new(false),
+    }))
+}
+
+fn mortal_writer(site: &Site, changes: u64) -> Result<BackupWriter, BackupError> {
+    writer_on(site, mortal_storage(site, changes)?)
+}
+
+fn writer_on(site: &Site, storage: Arc<MortalStorage>) -> Result<BackupWriter, BackupError> {
     BackupWriter::create_in(
         storage,
         &site.target,
         &[site.identity.recipient()],
         &site.secrets,
     )
+}
+
+#[test]
+fn reported_loss_of_a_snapshot_does_not_keep_a_disk_full() {
+    let keep = Retention {
+        all_days: 0,
+        daily: 0,
+        weekly: 0,
+        monthly: 0,
+    };
+    for has_intact_snapshot in [true, false] {
+        let site = Site::new();
+        let storage = mortal_storage(&site, 1_000_000).unwrap();
+        let writer = writer_on(&site, Arc::clone(&storage)).unwrap();
+        let lost = site.back_up(&writer, &[(1, &State::random(1, 5))], DAY_MS);
+        let state = State::random(2, 5);
+        let intact = has_intact_snapshot.then(|| site.back_up(&writer, &[(1, &state)], 2 * DAY_MS));
+        storage.remove(&lost.file()).unwrap();
+        storage.is_full.store(true, Ordering::SeqCst);
+        let prune = || writer.prune(&keep, 2 * DAY_MS);
+        assert!(matches!(prune(), Err(BackupError::PruneBlocked { .. })));
+
+        writer.verify(VerifyDepth::Lists, &|_, _| ()).unwrap();
+        if let Some(intact) = intact {
+            assert!(prune().unwrap().bytes > 0);
+            assert!(State::read(&site.reader(), &intact, 1) == state);
+        } else {
+            assert!(matches!(prune(), Err(BackupError::PruneBlocked { .. })));
+        }
+    }
 }
 
 #[test]

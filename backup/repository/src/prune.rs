@@ -154,8 +154,8 @@ impl Pruning<'_> {
     }
 
     /// Abandons corrupt and missing snapshots that verification has reported and a later backup has
-    /// replaced. Fails for any other damaged or unreadable snapshot, because it may reappear and
-    /// its packs are unknown.
+    /// replaced, or could not replace for lack of space. Fails for any other damaged or unreadable
+    /// snapshot, because it may reappear and its packs are unknown.
     fn give_up_snapshots(
         &self,
         damaged: Vec<(SnapshotId, BackupError)>,
@@ -164,9 +164,13 @@ impl Pruning<'_> {
     ) -> Result<(), BackupError> {
         let repository = &self.writer.repository;
         let marked = damage.by_file();
+        let lost = repository.lost_snapshots()?;
+        let has_damage = !damaged.is_empty() || !lost.is_empty();
+        // Without an intact snapshot, every pack would count as unused.
+        let cannot_wait = has_damage && !snapshots.is_empty() && removal::lacks_space(repository)?;
         let is_known = |id: &SnapshotId| {
             let marked_ms = marked.get(id.file().as_str());
-            marked_ms.is_some_and(|marked_ms| sequence::after(snapshots, *marked_ms).is_some())
+            marked_ms.is_some_and(|ms| cannot_wait || sequence::after(snapshots, *ms).is_some())
         };
         for (id, error) in damaged {
             if !is_known(&id) || !repository.is_corrupt(&id).is_ok_and(|corrupt| corrupt) {
@@ -174,7 +178,7 @@ impl Pruning<'_> {
             }
             self.remove_snapshot(&id)?;
         }
-        for id in repository.lost_snapshots()? {
+        for id in lost {
             if !is_known(&id) {
                 return Err(blocked(repository.missing(&id.file())));
             }

@@ -20,6 +20,8 @@ pub(crate) const REMOVAL_AFTER_MS: i64 = 24 * 3600 * 1000;
 /// File whose modification time after a write gives the storage's current time. Older releases use
 /// another name, which is how [`crate::inventory`] detects them.
 const CLOCK: &str = "removed/now";
+/// Size of the write that tests for free space: more than a file system stores in an inode.
+const PROBE_BYTES: usize = 4096;
 
 /// Marks on the packs that are due for removal, and the storage's current time.
 pub(crate) struct Marks {
@@ -50,6 +52,11 @@ pub(crate) fn marks(repository: &Repository) -> Result<Marks, BackupError> {
         now_ms,
         is_full,
     })
+}
+
+/// True if the storage has no space for a small file. An empty one often fits on a full disk.
+pub(crate) fn lacks_space(repository: &Repository) -> Result<bool, BackupError> {
+    is_full(repository.storage.write(CLOCK, vec![1; PROBE_BYTES].into()))
 }
 
 /// True if a write failed for lack of space. Other errors are propagated.
