@@ -82,10 +82,13 @@ calls! {
         AdminReply::Restored { restored: RestoreReply::Recipients(recipients) } => recipients,
     }
 
-    /// Moves the shares for a removed account to `user`, and describes them.
-    pub fn rebind_shares(user: Address, removed: u64) -> Vec<String> {
+    /// Moves the shares for a removed account to `user`, and describes them. Returns `None` unless
+    /// `user` is known to be restored from the last owner of that ID.
+    pub fn rebind_shares(user: Address, removed: u64) -> Option<Vec<String>> {
         AdminRequest::Restore { user, step: RestoreStep::RebindShares { removed } };
-        AdminReply::Restored { restored: RestoreReply::Rebound { references, .. } } => references,
+        AdminReply::Restored { restored: RestoreReply::Rebound { references, .. } } =>
+            Some(references),
+        AdminReply::Restored { restored: RestoreReply::Done } => None,
     }
 
     /// Rebinds the forwarding of a page of accounts. Returns descriptions, and the next cursor.

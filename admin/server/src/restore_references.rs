@@ -40,18 +40,16 @@ impl RequestHandler {
         Ok(())
     }
 
-    /// True if `user` was restored from the last owner of an ID; `None` if that owner is unknown.
-    async fn is_last_owner(
-        &self,
-        removed: AccountId,
-        user: AccountId,
-    ) -> Result<Option<bool>, AdminError> {
+    /// True if an ID is unused, and `user` was restored from its recorded last owner. In another
+    /// cluster, that ID was someone else's.
+    async fn is_last_owner(&self, removed: AccountId, user: AccountId) -> Result<bool, AdminError> {
         let Some(origin) = self.directory.setting(&last_owner_setting(removed)).await? else {
-            return Ok(None);
+            return Ok(false);
         };
         let name = origin_setting(&String::from_utf8_lossy(&origin));
         let restored = self.directory.setting(&name).await?;
-        Ok(Some(restored == Some(user.to_string().into_bytes())))
+        Ok(restored == Some(user.to_string().into_bytes())
+            && self.directory.account_by_id(removed).await?.is_none())
     }
 
     pub(super) async fn rebind_shares(
@@ -59,27 +57,16 @@ impl RequestHandler {
         removed: u64,
         user: &AccountRecord,
     ) -> Result<RestoreReply, AdminError> {
-        let removed = self.require_removed(removed).await?;
-        let is_last_owner = self.is_last_owner(removed, user.id).await?;
-        match is_last_owner {
-            Some(true) => restored_accounts::link(&*self.directory, removed, user.id).await?,
-            Some(false) => {
-                return Err(AdminError::Refused(format!(
-                    "another account has had the ID {removed} since the backup"
-                )));
-            }
-            None => {}
+        let removed = AccountId(removed);
+        if !self.is_last_owner(removed, user.id).await? {
+            return Ok(RestoreReply::Done);
         }
+        restored_accounts::link(&*self.directory, removed, user.id).await?;
         let (mut references, next) = (Vec::new(), None);
         if self.mailstore.has_feature(Feature::Sharing).await? {
             let index =
                 SharingOwners::read(&*self.tables, &ShareAudience::Account(removed)).await?;
             let owners: Vec<AccountId> = index.owners().collect();
-            if is_last_owner.is_none() && !owners.is_empty() {
-                return Err(AdminError::Refused(format!(
-                    "the last owner of the ID {removed} was not recorded: share the folders again"
-                )));
-            }
             for owner in owners {
                 if let Some(owner) = self.directory.account_by_id(owner).await? {
                     references.extend(self.rebind_acls(&owner, removed, user).await?);
@@ -96,9 +83,9 @@ impl RequestHandler {
     ) -> Result<RestoreReply, AdminError> {
         let mut ids = BTreeMap::new();
         for RestoredAccount { removed, user } in accounts {
-            let removed = self.require_removed(removed).await?;
+            let removed = AccountId(removed);
             let user = self.known_account(&user).await?.id;
-            if self.is_last_owner(removed, user).await? == Some(true) {
+            if self.is_last_owner(removed, user).await? {
                 ids.insert(removed, user);
             }
         }
@@ -171,15 +158,5 @@ impl RequestHandler {
                 .await?;
         }
         Ok(references)
-    }
-
-    async fn require_removed(&self, id: u64) -> Result<AccountId, AdminError> {
-        match self.directory.account_by_id(AccountId(id)).await? {
-            None => Ok(AccountId(id)),
-            Some(record) => Err(AdminError::Refused(format!(
-                "the ID {} belongs to {}, which keeps its references",
-                record.id, record.address
-            ))),
-        }
     }
 }

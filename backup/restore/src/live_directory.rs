@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use mailrook_admin_api::{AccountInfo, AdminRequest, RESTORE_STAGING_PREFIX, restore_calls};
-use mailrook_store_api::meta::{AccountRecord, DomainRecord};
+use mailrook_store_api::meta::AccountRecord;
 use mailrook_types::{Address, Domain, LocalPart};
 
 use super::{admin_connection::AdminConnection, error::RestoreError};
@@ -21,8 +21,6 @@ pub(super) struct LiveDirectory {
     default_aliases: HashSet<Address>,
     /// Domains with their catch-alls.
     domains: HashMap<Domain, Option<Address>>,
-    /// Creation time of each domain (RFC 3339).
-    domains_created: HashMap<Domain, String>,
     /// Primary domain of each alias domain.
     pub(super) primaries: HashMap<Domain, Domain>,
 }
@@ -33,8 +31,6 @@ impl LiveDirectory {
         for info in server.collect(AdminRequest::domain_list(None, None))? {
             let primary = info.alias_of.map(|primary| (info.domain.clone(), primary));
             live.primaries.extend(primary);
-            live.domains_created
-                .insert(info.domain.clone(), info.created);
             live.domains.insert(info.domain, info.catch_all);
         }
         for info in server.collect(AdminRequest::alias_list(None, None, None, None))? {
@@ -86,11 +82,6 @@ impl LiveDirectory {
     pub(super) fn has_original(&self, record: &AccountRecord) -> bool {
         let same = self.account_by_id(&record.id.to_string());
         same.is_some_and(|account| is_same_account(account, record))
-    }
-
-    /// True if the backed-up domain itself still exists.
-    pub(super) fn has_original_domain(&self, record: &DomainRecord) -> bool {
-        self.domains_created.get(&record.domain) == Some(&record.created.rfc3339())
     }
 
     /// Targets of an alias.

@@ -16,7 +16,6 @@ use super::{
     live_account::LiveAccount,
     policies::PolicyReport,
     redirects::Redirects,
-    routes::past_domains,
     shares::PastShares,
     sieve::{activate_once, current_forwarding, forward_once},
 };
@@ -130,21 +129,6 @@ pub(super) fn restore_references(
     for account in accounts {
         account.restore(restore, &mut report)?;
     }
-    // In another cluster, the old IDs belonged to other people.
-    let past = restore.directory.accounts()?;
-    let domains = past_domains(restore.directory)?;
-    let is_same_cluster = past.iter().any(|record| restore.live.has_original(record))
-        || domains
-            .iter()
-            .any(|record| restore.live.has_original_domain(record));
-    if !is_same_cluster {
-        if !accounts.is_empty() {
-            let note = "Any mail that is still queued for removed accounts will fail: save it with \
-                        `mailrook queue export`, and resend it.";
-            report.notes.push(note.to_owned());
-        }
-        return Ok(report);
-    }
     if let Some(source) = restore.directory.source
         && !accounts.is_empty()
         && source.precedes_rollback()?
@@ -155,17 +139,22 @@ pub(super) fn restore_references(
         report.notes.push(note.to_owned());
         return Ok(report);
     }
-    for References {
-        record, address, ..
-    } in accounts
-    {
-        let call = restore_calls::rebind_shares(address.clone(), record.id.0);
-        report.record(
-            &format!("shares and queued mail for {address}"),
-            restore.server.send(call),
-        )?;
+    let mut linked = Vec::new();
+    for account in accounts {
+        let address = &account.address;
+        let call = restore_calls::rebind_shares(address.clone(), account.record.id.0);
+        let Some(rebound) = restore.server.send(call).transpose() else {
+            report.notes.push(format!(
+                "This cluster has no record of the removal of {address}. Check other users' shares \
+                 and forwarding to it, and resend any mail that is still queued for it: see \
+                 `mailrook queue export`."
+            ));
+            continue;
+        };
+        report.record(&format!("shares and queued mail for {address}"), rebound)?;
+        linked.push(account);
     }
-    for some in accounts.chunks(ACCOUNTS_PER_SEARCH) {
+    for some in linked.chunks(ACCOUNTS_PER_SEARCH) {
         report.record(
             "forwarding of other accounts",
             rebind_forwarding(restore, some),
@@ -176,9 +165,9 @@ pub(super) fn restore_references(
 
 fn rebind_forwarding(
     restore: &AccountRestore<'_>,
-    accounts: &[References],
+    accounts: &[&References],
 ) -> Result<Vec<String>, RestoreError> {
-    let restored = |of: &References| RestoredAccount {
+    let restored = |of: &&References| RestoredAccount {
         removed: of.record.id.0,
         user: of.address.clone(),
     };

@@ -1,5 +1,6 @@
 //! Mail that comes back from a backup: to a running server, and on a new machine.
 
+mod recent;
 mod recreation;
 mod rights;
 

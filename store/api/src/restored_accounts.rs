@@ -1,7 +1,7 @@
 //! Links from removed accounts to those that were restored from them.
 //!
 //! Queued mail names an account by ID, and a restored account has a new one. Each link is a setting
-//! in the directory, and leads to a higher ID.
+//! in the directory, and leads to a higher ID. A second setting leads back.
 
 use mailrook_meta::AccountRecord;
 use mailrook_types::AccountId;
@@ -28,9 +28,30 @@ pub async fn link(
     let (last, None) = follow(directory, removed).await? else {
         return Ok(());
     };
+    // First, because a repeated call ends above once the link exists.
+    let name = backlink_name(restored);
+    let backlink = Setting::<u64>::new(&name, Codec::JSON);
+    backlink.put(directory, Some(&last.0)).await?;
     let name = setting_name(last);
     let setting = Setting::<u64>::new(&name, Codec::JSON);
     setting.put(directory, Some(&restored.0)).await
+}
+
+/// Lists an account's ID, and those of the removed accounts that are linked to it.
+pub async fn linked_ids(
+    directory: &dyn AccountDirectory,
+    mut id: AccountId,
+) -> Result<Vec<AccountId>, StoreError> {
+    let mut ids = Vec::new();
+    loop {
+        ids.push(id);
+        let name = backlink_name(id);
+        let backlink = Setting::<u64>::new(&name, Codec::JSON);
+        match backlink.get(directory).await? {
+            Some(earlier) if earlier < id.0 => id = AccountId(earlier),
+            _ => return Ok(ids),
+        }
+    }
 }
 
 /// Follows the links up to an existing account, or else to the last ID.
@@ -49,6 +70,10 @@ async fn follow(
             _ => return Ok((id, None)),
         }
     }
+}
+
+fn backlink_name(restored: AccountId) -> String {
+    format!("restore-backlink-{restored}")
 }
 
 fn setting_name(removed: AccountId) -> String {

@@ -9,6 +9,7 @@ use mailrook_store_api::{
     delegation::address_of,
     meta::{PolicyKey, PolicyKind, PolicySelection, PolicySubject},
     policies,
+    restored_accounts::linked_ids,
     shard::QueuedRecipient,
 };
 use mailrook_types::{Address, Domain, Feature, RecipientDelimiters};
@@ -146,17 +147,20 @@ impl RequestHandler {
             names.extend(self.address_in_all_domains(address).await?);
             let canonical = self.directory.canonical_address(address).await?;
             let record = self.directory.account_by_address(&canonical).await?;
-            accounts.extend(record.map(|record| (record.id, address)));
+            if let Some(record) = record {
+                accounts.push((linked_ids(&*self.directory, record.id).await?, address));
+            }
         }
         let delimiters = self.directory.recipient_delimiters().await?;
         let account_of = |to: &QueuedRecipient| to.target.as_ref().map(|target| target.account);
         let selects = |to: &QueuedRecipient| match account_of(to) {
-            Some(account) => accounts.iter().any(|(id, _)| *id == account),
+            Some(account) => accounts.iter().any(|(ids, _)| ids.contains(&account)),
             None => is_among(&names, &to.address, delimiters),
         };
         let queued = self.find_queued_mail(None, &selects).await;
-        for (id, address) in &accounts {
-            let line = queued.describe(&address.to_string(), &|to| account_of(to) == Some(*id));
+        for (ids, address) in &accounts {
+            let is_own = |to: &QueuedRecipient| account_of(to).is_some_and(|id| ids.contains(&id));
+            let line = queued.describe(&address.to_string(), &is_own);
             found.following.extend(line.clone());
             found.mentions.extend(line);
         }

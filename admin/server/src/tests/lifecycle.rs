@@ -1,7 +1,7 @@
 //! Domain renames, account renames and offboarding.
 
 use mailrook_store_api::{
-    MailQueue, OutgoingMessage, PreparedMessage, ShareAudience, SharingOwners,
+    MailQueue, OutgoingMessage, PreparedMessage, ShareAudience, SharingOwners, restored_accounts,
     shard::{LocalTarget, NewDeliveryJob, QueuedMessageOrigin},
 };
 use mailrook_types::Feature;
@@ -377,6 +377,31 @@ async fn removal_names_forwarding_redirects_and_held_mail_by_account() {
     let domain = settings("domain-settings", json!({"domain": "a.test"})).await;
     let held = format!("1 queued message for a.test, 1 on hold: {name}");
     assert!(domain["mentions"].to_string().contains(&held), "{domain}");
+}
+
+#[tokio::test]
+async fn removal_names_mail_that_was_queued_before_a_restore() {
+    let server = server_with_users().await;
+    let mail = held_for_bob(&server, Duration::from_secs(3600)).await;
+    server.twin.enqueue(mail, None, None).await.unwrap();
+    let bob = Address::parse("bob@a.test").unwrap();
+    let original = server.twin.account_by_address(&bob).await.unwrap().unwrap();
+    for _ in 0..2 {
+        for request in [
+            json!({"command": "account-remove", "address": bob}),
+            json!({"command": "account-add", "address": bob, "password": null}),
+        ] {
+            done(&server, request).await;
+        }
+        let restored = server.twin.account_by_address(&bob).await.unwrap().unwrap();
+        restored_accounts::link(&server.twin, original.id, restored.id)
+            .await
+            .unwrap();
+        let fields = json!({"addresses": [bob], "forwardings": true});
+        let reply = done(&server, lifecycle("address-settings", fields)).await;
+        let text = reply.to_string();
+        assert!(text.contains("1 queued message for bob@a.test"), "{text}");
+    }
 }
 
 #[tokio::test]

@@ -294,11 +294,11 @@ async fn restored_account_takes_over_the_id_but_resumes_no_script() {
     // An earlier owner of the ID, from before a rollback, gets nothing.
     let origin = format!("{old}-{}", record.created.0 - 1);
     step(&server, RestoreStep::MarkRestored { origin }).await;
-    let rebind = AdminRequest::Restore {
-        user: user.clone(),
-        step: RestoreStep::RebindShares { removed: old.0 },
-    };
-    server.client.call(&rebind).await.unwrap_err();
+    // Neither does the owner of an ID whose removal was not recorded.
+    for removed in [old.0, old.0 + 100] {
+        let reply = step(&server, RestoreStep::RebindShares { removed }).await;
+        assert_eq!(reply, RestoreReply::Done);
+    }
     assert!(current_account(&server.twin, old).await.unwrap().is_none());
 
     let origin = format!("{old}-{}", record.created.0);

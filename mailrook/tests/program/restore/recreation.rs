@@ -371,6 +371,29 @@ fn repeated_restore_gives_nothing_to_successors_or_revoked_grantees() {
 }
 
 #[test]
+fn references_follow_in_an_emptied_cluster_but_not_in_another() {
+    let mut machines = Machines::new(2);
+    let (back_up, from) = start(&mut machines);
+    let lines = format!(
+        "domain add other.test
+         account add cy@other.test --no-password
+         account forward set cy@other.test {USER}
+         account remove {USER} --yes
+         domain remove example.test --yes
+         restore domain example.test {from}"
+    );
+    run(&machines.nodes[0], &back_up);
+    let said = run(&machines.nodes[0], &lines);
+    assert!(said.contains("Restored: forwarding of cy"), "{said}");
+
+    // Here, another person has had the same address and ID.
+    start_with_user(&mut machines.nodes[1]);
+    let said = run(&machines.nodes[1], &lines);
+    assert!(said.contains("no record of the removal of alice"), "{said}");
+    assert!(!said.contains("Restored: forwarding of cy"), "{said}");
+}
+
+#[test]
 fn script_with_a_computed_target_returns_inactive() {
     let mut machines = Machines::new(1);
     let (back_up, from) = start(&mut machines);
