@@ -1,10 +1,13 @@
 //! Index of an account's emails.
 
+use std::collections::{BTreeSet, HashMap};
+
 use mailrook_store_api::{
     MessageSet,
     shard::{EmailLocation, EmailRecord},
 };
 use mailrook_types::{MailboxId, MessageId, ModSeq, SystemFlags, ThreadId, Timestamp, Uid};
+use rustc_hash::FxHashSet;
 
 use super::interner::{InternedId, InternedSet, Interner};
 
@@ -240,6 +243,24 @@ impl AccountIndex {
                     .select(|keywords| keywords.iter().any(|known| **known == *keyword)),
             ),
         }
+    }
+
+    /// Keywords that the emails of each mailbox have, without [`SYSTEM_KEYWORDS`].
+    pub(crate) fn keywords_by_mailbox(&self) -> HashMap<MailboxId, BTreeSet<Box<str>>> {
+        // The interner also holds sets that no email has any more.
+        let mut visited = FxHashSet::default();
+        let mut found: HashMap<MailboxId, BTreeSet<Box<str>>> = HashMap::new();
+        for row in &self.rows {
+            let keywords = self.keywords.get(row.keywords);
+            if keywords.is_empty() || !visited.insert((row.mailboxes, row.keywords)) {
+                continue;
+            }
+            for mailbox in self.mailboxes(row) {
+                let known = found.entry(*mailbox).or_default();
+                known.extend(keywords.iter().cloned());
+            }
+        }
+        found
     }
 
     /// Memory used by the index.

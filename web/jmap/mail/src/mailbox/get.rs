@@ -24,7 +24,10 @@ use crate::{
     sharing::rights_object,
 };
 
-const PROPERTIES: [&str; 12] = [
+/// Mailrook's property for the keywords in use. It is returned only if a client names it.
+const KEYWORDS: &str = "emailKeywords";
+
+const PROPERTIES: [&str; 13] = [
     "id",
     "name",
     "parentId",
@@ -37,6 +40,7 @@ const PROPERTIES: [&str; 12] = [
     "myRights",
     "isSubscribed",
     SHARE_WITH,
+    KEYWORDS,
 ];
 
 /// Number of mailboxes whose counts are queried concurrently.
@@ -68,7 +72,15 @@ pub(crate) async fn get(
     };
     let counts = read_counts(&account, &tree, &nodes, &get).await?;
     let uses_sharing = context.uses(MAIL_SHARE_CAPABILITY);
-    let wants = |name: &str| get.wants(name) && (uses_sharing || name != SHARE_WITH);
+    let wants = |name: &str| match name {
+        SHARE_WITH if !uses_sharing => false,
+        KEYWORDS if get.properties.is_none() => false,
+        _ => get.wants(name),
+    };
+    let keywords = match wants(KEYWORDS) {
+        true => account.index().await?.get().keywords_by_mailbox(),
+        false => HashMap::new(),
+    };
     let shares = match wants(SHARE_WITH) {
         true => read_shares(&account, &nodes).await?,
         false => HashMap::new(),
@@ -94,6 +106,9 @@ pub(crate) async fn get(
                 SHARE_WITH => shares
                     .get(&node.id())
                     .map_or(Value::Null, ShareList::to_value),
+                KEYWORDS => keywords
+                    .get(&node.id())
+                    .map_or_else(|| json!([]), |all| json!(all)),
                 _ => json!(node.is_subscribed),
             };
             ((*name).to_owned(), value)

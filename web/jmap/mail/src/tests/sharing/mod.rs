@@ -3,6 +3,7 @@
 mod accounts;
 mod guests;
 mod hidden;
+mod keywords;
 mod share_with;
 
 use std::sync::Arc;
