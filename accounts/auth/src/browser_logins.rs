@@ -18,7 +18,7 @@ use mailrook_types::{AccountId, Timestamp};
 use crate::{
     AccountChangeError, AppPasswordInfo, BrowserSession, BrowserSessionId, CredentialRefusal,
     LoggedInUser, LoginContext, LoginDriver, LoginFailure, LoginServices, LoginStep, NewTotpKey,
-    RequestUser, RevocationWatcher, SESSION_IDLE_MAX, app_passwords,
+    RequestUser, RevocationWatcher, SESSION_IDLE_MAX, SessionKind, app_passwords,
     browser_sessions::{self, BrowserSessions, SessionLogin},
     directory_reads::unsuspended_account,
     hash_password, list_browser_sessions, log_refused_login, login, refused_login_log,
@@ -69,7 +69,7 @@ pub struct BrowserLogin<'a> {
     pub password: &'a str,
     /// TOTP code or recovery code.
     pub code: Option<&'a str>,
-    /// The browser's user agent string.
+    /// The browser's user agent string, or the result of [`SessionKind::device`].
     pub device: &'a str,
     /// Client IP address.
     pub address: Option<IpAddr>,
@@ -123,11 +123,11 @@ impl BrowserLogins {
         revocations: Arc<RevocationWatcher>,
     ) -> Arc<BrowserLogins> {
         Arc::new(BrowserLogins {
+            sessions: BrowserSessions::new(Arc::clone(&logins.config)),
             logins,
             directory,
             tables,
             revocations,
-            sessions: BrowserSessions::new(),
         })
     }
 
@@ -364,6 +364,14 @@ impl BrowserLogins {
                     let left = user.sign_on_ends_at.map_or(SESSION_IDLE_MAX, |end| {
                         end.saturating_since(Timestamp::now()).max(POLL_INTERVAL)
                     });
+                    let left = match self.session_lifetime(&user).await {
+                        Ok(Some(session)) if session.kind == SessionKind::Temporary => {
+                            let until_idle = session.idle_timeout.saturating_sub(session.idle);
+                            left.min(until_idle.max(POLL_INTERVAL))
+                        }
+                        Ok(_) => left,
+                        Err(_) => POLL_INTERVAL,
+                    };
                     // The watcher keeps a sender while it has receivers.
                     let _ = tokio::time::timeout(left, wake.changed()).await;
                 }

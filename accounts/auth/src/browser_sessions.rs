@@ -13,15 +13,17 @@
 use std::{
     collections::{BTreeSet, HashMap},
     net::IpAddr,
+    sync::Arc,
     time::Duration,
 };
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use futures::{StreamExt, TryStreamExt, stream};
+use mailrook_config::LoginConfig;
 use mailrook_store_api::{
     AccountDirectory, SharedTables, StoreError,
     meta::AccountRecord,
-    shared_state::{Codec, DecodeError, Table},
+    shared_state::{Codec, DecodeError, Edit, Table},
     table_ids::BROWSER_SESSIONS,
 };
 use mailrook_types::{AccountId, Address, Timestamp};
@@ -30,13 +32,14 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::{
+    SessionKind, SessionLifetime,
     console_sessions::ConsoleGrant,
     directory_reads::{READ_AHEAD, unsuspended_account},
     oidc_grant::ProviderGrant,
     revocation::{LoginGrant, recheck_sessions},
 };
 
-/// Idle timeout of a browser session.
+/// Default idle timeout of a persistent browser session.
 pub const SESSION_IDLE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Maximum number of sessions per account; a new one evicts the least recently used.
 pub const SESSIONS_PER_ACCOUNT_MAX: usize = 50;
@@ -45,7 +48,7 @@ pub const SESSIONS_PER_ACCOUNT_MAX: usize = 50;
 pub const TRUSTED_FOR: Duration = Duration::from_secs(1);
 /// Maximum number of rows read for a session list: about 300 KB.
 const LISTED_MAX: u32 = 1_000;
-/// Minimum interval between updates of a session's last-use time.
+/// Interval between updates of a persistent session's last-use time, if it lasts a day or more.
 const RECORD_INTERVAL: Duration = Duration::from_secs(3600);
 /// Maximum number of cached session checks per front end, about 200 bytes each.
 const TRUSTED_MAX: usize = 20_000;
@@ -108,6 +111,7 @@ pub struct RequestUser {
 
 /// Store of all users' browser sessions.
 pub(crate) struct BrowserSessions {
+    config: Arc<LoginConfig>,
     trusted: Mutex<HashMap<SessionKey, TrustedCheck>>,
 }
 
@@ -171,11 +175,22 @@ impl SessionLogin {
 }
 
 impl Row {
-    fn expires(&self) -> Timestamp {
+    fn lifetime(&self, config: &LoginConfig) -> SessionLifetime {
+        let kind = SessionKind::of_device(&self.device);
+        SessionLifetime {
+            kind,
+            idle: Timestamp::now().saturating_since(self.last_used),
+            idle_timeout: kind.idle_timeout(config),
+        }
+    }
+
+    fn expires(&self, config: &LoginConfig) -> Timestamp {
         if let SessionLogin::Console(grant) = &self.login {
             return grant.ends_at;
         }
-        let idle = self.last_used.saturating_add(SESSION_IDLE_MAX);
+        let idle = self
+            .last_used
+            .saturating_add(self.lifetime(config).idle_timeout);
         (self.login.grant()).map_or(idle, |grant| grant.ends_at.min(idle))
     }
 }
@@ -213,8 +228,9 @@ impl std::fmt::Display for BrowserSessionId {
 }
 
 impl BrowserSessions {
-    pub(crate) fn new() -> BrowserSessions {
+    pub(crate) fn new(config: Arc<LoginConfig>) -> BrowserSessions {
         BrowserSessions {
+            config,
             trusted: Mutex::default(),
         }
     }
@@ -243,7 +259,7 @@ impl BrowserSessions {
             last_used: now,
         };
         let key = row_key((account, BrowserSessionId::of_secret(&secret)));
-        let put = SESSIONS.put(&key, &row, Some(row.expires()));
+        let put = SESSIONS.put(&key, &row, Some(row.expires(&self.config)));
         put.apply(tables).await?;
         Ok(format!(
             "{:x}.{}",
@@ -292,7 +308,7 @@ impl BrowserSessions {
     ) -> Result<Option<(RequestUser, Timestamp)>, StoreError> {
         let checked_at = Instant::now();
         let found = SESSIONS.read(tables, &row_key(key)).await?;
-        let Some(mut row) = found.value else {
+        let Some(mut row) = found.value.filter(|row| self.is_live(row)) else {
             self.trusted.lock().remove(&key);
             return Ok(None);
         };
@@ -307,10 +323,16 @@ impl BrowserSessions {
             SessionLogin::Provider(grant) => grant.catch_up(&record),
             SessionLogin::Console(_) => return Ok(None),
         };
-        if is_changed || now.distance(row.last_used) >= RECORD_INTERVAL {
+        let lifetime = row.lifetime(&self.config);
+        let interval = RECORD_INTERVAL.min(lifetime.idle_timeout / 24);
+        let is_persistent = lifetime.kind == SessionKind::Persistent;
+        let is_due = is_persistent && now.distance(row.last_used) >= interval;
+        if is_due {
             row.last_used = now;
+        }
+        if is_changed || is_due {
             // Compare-and-put, so that a concurrently terminated session is not recreated.
-            let expires = Some(row.expires());
+            let expires = Some(row.expires(&self.config));
             let put = SESSIONS.compare_and_put(&row_key(key), found.stored, &row, expires);
             // Do not fail the request; the next check retries the update.
             if let Err(error) = put.apply(tables).await {
@@ -327,6 +349,53 @@ impl BrowserSessions {
         self.trust(key, &user, checked_at);
         let authenticated_at = row.login.grant().map(|grant| grant.authenticated_at);
         Ok(Some((user, authenticated_at.unwrap_or(row.created))))
+    }
+
+    /// The table expires rows too, but by the timeout that applied when they were written.
+    fn is_live(&self, row: &Row) -> bool {
+        Timestamp::now() < row.expires(&self.config)
+    }
+
+    /// Returns how a valid session was authenticated, without updating its last-use time.
+    pub(crate) async fn peek(
+        &self,
+        tables: &dyn SharedTables,
+        record: &AccountRecord,
+        id: BrowserSessionId,
+    ) -> Result<Option<SessionLogin>, StoreError> {
+        let row = SESSIONS.get(tables, &row_key((record.id, id))).await?;
+        let valid = row.filter(|row| self.is_live(row) && allows(record, &row.login));
+        Ok(valid.map(|row| row.login))
+    }
+
+    pub(crate) async fn lifetime(
+        &self,
+        tables: &dyn SharedTables,
+        key: SessionKey,
+    ) -> Result<Option<SessionLifetime>, StoreError> {
+        let row = SESSIONS.get(tables, &row_key(key)).await?;
+        Ok(row.map(|row| row.lifetime(&self.config)))
+    }
+
+    /// Restarts a session's idle time. Returns false if the session has ended.
+    pub(crate) async fn renew(
+        &self,
+        tables: &dyn SharedTables,
+        key: SessionKey,
+        new_kind: Option<SessionKind>,
+    ) -> Result<bool, StoreError> {
+        let edit = |stored: Option<Row>| {
+            let Some(mut row) = stored.filter(|row| self.is_live(row)) else {
+                return (Edit::Keep, false);
+            };
+            row.last_used = Timestamp::now();
+            if let Some(kind) = new_kind {
+                row.device = kind.device(&row.device);
+            }
+            let expires = row.expires(&self.config);
+            (Edit::Put(row, Some(expires)), true)
+        };
+        SESSIONS.update(tables, &row_key(key), edit).await
     }
 
     fn trusted_user(&self, key: SessionKey) -> Option<RequestUser> {
@@ -434,17 +503,6 @@ pub(crate) async fn scan(
     Ok(sessions)
 }
 
-/// Returns how a valid session was authenticated, without updating its last-use time.
-pub(crate) async fn peek(
-    tables: &dyn SharedTables,
-    record: &AccountRecord,
-    id: BrowserSessionId,
-) -> Result<Option<SessionLogin>, StoreError> {
-    let key = row_key((record.id, id));
-    let login = SESSIONS.get(tables, &key).await?.map(|row| row.login);
-    Ok(login.filter(|login| allows(record, login)))
-}
-
 async fn delete(tables: &dyn SharedTables, key: SessionKey) -> Result<(), StoreError> {
     SESSIONS.delete(&row_key(key)).apply(tables).await
 }
@@ -463,9 +521,21 @@ fn allows(record: &AccountRecord, login: &SessionLogin) -> bool {
 /// Sets the session's login time to the Unix epoch.
 #[cfg(test)]
 pub(crate) async fn backdate(tables: &dyn SharedTables, user: &RequestUser) {
+    edit_row(tables, user, |row| row.created = Timestamp(0)).await;
+}
+
+/// Moves the session's last use into the past.
+#[cfg(test)]
+pub(crate) async fn add_idle_time(tables: &dyn SharedTables, user: &RequestUser, idle: Duration) {
+    let millis = i64::try_from(idle.as_millis()).unwrap();
+    edit_row(tables, user, |row| row.last_used.0 -= millis).await;
+}
+
+#[cfg(test)]
+async fn edit_row(tables: &dyn SharedTables, user: &RequestUser, edit: impl FnOnce(&mut Row)) {
     let key = row_key((user.account, user.session.unwrap()));
     let mut row = SESSIONS.get(tables, &key).await.unwrap().unwrap();
-    row.created = Timestamp(0);
+    edit(&mut row);
     let expires = Some(Timestamp::now().saturating_add(SESSION_IDLE_MAX));
     SESSIONS
         .put(&key, &row, expires)

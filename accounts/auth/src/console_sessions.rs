@@ -152,7 +152,7 @@ impl BrowserLogins {
         let Some(record) = unsuspended_account(&*self.directory, account).await? else {
             return Ok(None);
         };
-        let login = browser_sessions::peek(&*self.tables, &record, id).await?;
+        let login = self.sessions.peek(&*self.tables, &record, id).await?;
         let Some(SessionLogin::Console(grant)) = login else {
             return Ok(None);
         };

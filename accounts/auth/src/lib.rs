@@ -49,6 +49,8 @@ mod pending_conversions;
 mod refused_login_log;
 mod revocation;
 mod second_factor;
+mod session_lifetime;
+mod storage_key;
 mod stored_login;
 mod stored_passwords;
 mod subject_binding;
@@ -111,6 +113,8 @@ pub use revocation::{
 pub use second_factor::{
     NewTotpKey, has_second_factor, issue_second_factor, second_factor, turn_off_second_factor,
 };
+pub use session_lifetime::{SessionKind, SessionLifetime};
+pub use storage_key::inherit_storage_key;
 pub use stored_login::StoredLogin;
 pub use stored_passwords::{hash_password, import_hash, import_password};
 pub use subject_binding::{SubjectBinding, SubjectProvider};

@@ -6,8 +6,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::{
-    BrowserLogins, BrowserSessionId, LoginGrant, RequestUser, browser_sessions,
-    directory_reads::unsuspended_account,
+    BrowserLogins, BrowserSessionId, LoginGrant, RequestUser, directory_reads::unsuspended_account,
 };
 
 /// Reference to the browser session, password or token of a request. It holds no secret. Its
@@ -59,7 +58,7 @@ impl BrowserLogins {
             return Ok(None);
         };
         let sign_on_ends_at = match (login.session, &login.grant) {
-            (Some(id), _) => match browser_sessions::peek(&*self.tables, &record, id).await? {
+            (Some(id), _) => match self.sessions.peek(&*self.tables, &record, id).await? {
                 Some(session) => session.grant().map(|grant| grant.ends_at),
                 None => return Ok(None),
             },

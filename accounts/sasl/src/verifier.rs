@@ -287,6 +287,12 @@ impl FakeSaltKey {
         FakeSaltKey(secret)
     }
 
+    /// Derives the key for one account's data in browsers. This secret serves because it never
+    /// changes and is in every backup; the label separates the result from all salts.
+    pub fn storage_key(&self, owner: &[u8]) -> [u8; 32] {
+        hmac_sha256(&self.0, &[b"mailrook browser storage 1\0", owner])
+    }
+
     /// Derives the fake salt for a name. Names that the directory treats as equal must get the same
     /// fake salt, as they would a real one.
     pub(crate) fn salt(&self, user: &str) -> PasswordSalt {

@@ -128,6 +128,9 @@ impl RequestHandler {
         let account = self.known_account(user).await?;
         match step {
             RestoreStep::MarkRestored { origin } => {
+                let inherit =
+                    mailrook_auth::inherit_storage_key(&*self.directory, &account, &origin).await?;
+                self.change(inherit).await?;
                 self.change(MetaCommand::PutSetting {
                     name: origin_setting(&origin),
                     value: Some(account.id.to_string().into_bytes()),

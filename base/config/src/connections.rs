@@ -129,6 +129,12 @@ settings! {
         cache_lifetime: TimeSpan = "1h", span("0s", "7d");
         /// Maximum number of entries in the password cache.
         cache_entries: u64 = 100000, number(0, 10_000_000);
+        /// Time without input after which the webmail signs out a user who did not choose to stay
+        /// signed in.
+        webmail_idle_timeout: TimeSpan = "30m", span("10s", "1d"), agree(Web);
+        /// Time without a visit after which the webmail signs out a user who chose to stay signed
+        /// in.
+        webmail_stay_signed_in: TimeSpan = "30d", span("1h", "400d"), agree(Web);
     }
 }
 

@@ -3,10 +3,12 @@
 //!
 //! | path | request | response |
 //! |---|---|---|
-//! | `POST /auth/login` | `{"username","password","code"?}` | 204 with the cookie; 401 `{"type":"credentials"\|"codeRequired"\|"wait","retryAfter"?}`; 403 `{"type":"homeElsewhere"}` |
+//! | `POST /auth/login` | `{"username","password","code"?,"staySignedIn"?}` | 204 with the cookie; 401 `{"type":"credentials"\|"codeRequired"\|"wait","retryAfter"?}`; 403 `{"type":"homeElsewhere"}` |
 //! | `POST /auth/logout` | | 204, or `{"location"}`, where the browser signs out at the identity provider |
 //! | `GET /auth/single-sign-on` | | `{"name","url"}`, or `null` if it is not offered |
 //! | `GET /auth/login` | | `{"hasPassword","isSynced","isSingleSignOn","isRecent"}` |
+//! | `POST /auth/activity` | | 204; restarts the idle time, which no other request does without `staySignedIn` |
+//! | `POST /auth/stay-signed-in` | | 204 with a cookie that outlives the browser |
 //! | `POST /auth/password` | `{"password","newPassword"}` | 204 with a new cookie; the user's other sessions end |
 //! | `GET /auth/sessions` | | `[{"id","device","address","created","lastUsed","current"}]` |
 //! | `DELETE /auth/sessions/ID` | `all` in place of the id: all others | 204 |
@@ -42,7 +44,7 @@ use axum::{
     response::{AppendHeaders, IntoResponse, Response},
     routing::{delete, get, post},
 };
-use mailrook_auth::{BrowserLogin, BrowserLogins, RequestUser};
+use mailrook_auth::{BrowserLogin, BrowserLoginFailure, BrowserLogins, RequestUser, SessionKind};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -69,6 +71,8 @@ pub fn auth_router(logins: Arc<BrowserLogins>) -> Router {
         .route("/auth/login", get(accounts::login_facts).post(log_in))
         .route("/auth/single-sign-on", get(sign_on_offer))
         .route("/auth/logout", post(log_out))
+        .route("/auth/activity", post(record_activity))
+        .route("/auth/stay-signed-in", post(stay_signed_in))
         .route("/auth/password", post(change_password))
         .route("/auth/sessions", get(accounts::sessions))
         .route("/auth/sessions/{id}", delete(accounts::end_session))
@@ -92,10 +96,12 @@ pub fn auth_router(logins: Arc<BrowserLogins>) -> Router {
 }
 
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct LoginForm {
     username: String,
     password: String,
     code: Option<String>,
+    stay_signed_in: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -112,15 +118,42 @@ async fn log_in(
     Json(form): Json<LoginForm>,
 ) -> Result<Response, AuthRefusal> {
     require_own_page(&headers)?;
+    let kind = match form.stay_signed_in {
+        Some(false) => SessionKind::Temporary,
+        Some(true) | None => SessionKind::Persistent,
+    };
+    let device = device(&headers, kind);
     let login = BrowserLogin {
         username: &form.username,
         password: &form.password,
         code: form.code.as_deref(),
-        device: device(&headers),
+        device: &device,
         address,
     };
     let cookie = Box::pin(logins.log_in(login)).await?;
-    Ok(with_cookie(&cookie, COOKIE_MAX_AGE_SECONDS))
+    Ok(with_cookie(&cookie, max_age_of(kind)))
+}
+
+async fn record_activity(
+    State(logins): Logins,
+    SessionUser(user): SessionUser,
+) -> Result<StatusCode, AuthRefusal> {
+    match logins.record_activity(&user, None).await? {
+        true => Ok(StatusCode::NO_CONTENT),
+        false => Err(BrowserLoginFailure::Credentials.into()),
+    }
+}
+
+async fn stay_signed_in(
+    State(logins): Logins,
+    SessionUser(user): SessionUser,
+    headers: HeaderMap,
+) -> Result<Response, AuthRefusal> {
+    let kind = SessionKind::Persistent;
+    let is_live = logins.record_activity(&user, Some(kind)).await?;
+    let cookie = session_cookie(&headers).filter(|_| is_live);
+    let cookie = cookie.ok_or(BrowserLoginFailure::Credentials)?;
+    Ok(with_cookie(cookie, max_age_of(kind)))
 }
 
 async fn change_password(
@@ -131,10 +164,13 @@ async fn change_password(
     Json(form): Json<PasswordForm>,
 ) -> Result<Response, AuthRefusal> {
     let (present, new) = (&form.password, &form.new_password);
-    let changed = logins.change_password(&user, present, new, device(&headers), address);
+    let lifetime = logins.session_lifetime(&user).await?;
+    let kind = lifetime.ok_or(BrowserLoginFailure::Credentials)?.kind;
+    let device = device(&headers, kind);
+    let changed = logins.change_password(&user, present, new, &device, address);
     let cookie = Box::pin(changed).await?;
     log_change(&user, address, "password changed by its user", None);
-    Ok(with_cookie(&cookie, COOKIE_MAX_AGE_SECONDS))
+    Ok(with_cookie(&cookie, max_age_of(kind)))
 }
 
 /// Logs a change that a user made to their own credentials or sessions. `name` is the name of an
@@ -144,10 +180,10 @@ fn log_change(user: &RequestUser, client: Option<IpAddr>, change: &str, name: Op
     tracing::info!(user = %user.address, client, name, "{change}");
 }
 
-/// The browser's self-reported name.
-fn device(headers: &HeaderMap) -> &str {
+/// The browser's self-reported name, marked with the kind of its session.
+fn device(headers: &HeaderMap, kind: SessionKind) -> String {
     let name = headers.get(header::USER_AGENT);
-    name.and_then(|name| name.to_str().ok()).unwrap_or("")
+    kind.device(name.and_then(|name| name.to_str().ok()).unwrap_or(""))
 }
 
 async fn sign_on_offer(sign_on: OptionalSignOn) -> Response {
@@ -172,18 +208,20 @@ async fn log_out(
             location = sign_on.logout_url(&headers).await;
         }
     }
-    let mut response = with_cookie("", 0);
+    let mut response = with_cookie("", Some(0));
     if let Some(location) = location {
-        let cookie = [(header::SET_COOKIE, session_cookie_header("", 0))];
+        let cookie = [(header::SET_COOKIE, session_cookie_header("", Some(0)))];
         response = (cookie, accounts::private(json!({"location": location}))).into_response();
     }
     let cookies = sign_on.into_iter().flat_map(|_| sign_out_cookies());
     let cookies = cookies.map(|cookie| (header::SET_COOKIE, cookie));
-    Ok((AppendHeaders(cookies), response).into_response())
+    // Version 0.3.0 let browsers cache attachments. "storage" would delete unsaved drafts.
+    let clear = [("clear-site-data", "\"cache\"")];
+    Ok((clear, AppendHeaders(cookies), response).into_response())
 }
 
 /// Builds a response that sets the session cookie.
-fn with_cookie(value: &str, max_age: u32) -> Response {
+fn with_cookie(value: &str, max_age: Option<u32>) -> Response {
     let headers = [
         (header::SET_COOKIE, session_cookie_header(value, max_age)),
         (header::CACHE_CONTROL, "no-store".to_owned()),
@@ -193,8 +231,16 @@ fn with_cookie(value: &str, max_age: u32) -> Response {
 
 /// Builds the session cookie. With the `__Host-` prefix and no domain, no other host can set or
 /// read it.
-fn session_cookie_header(value: &str, max_age: u32) -> String {
-    format!(
-        "{SESSION_COOKIE}={value}; Path=/; Max-Age={max_age}; Secure; HttpOnly; SameSite=Strict"
-    )
+fn session_cookie_header(value: &str, max_age: Option<u32>) -> String {
+    strict_cookie(SESSION_COOKIE, value, "/", max_age)
+}
+
+/// Builds a cookie. Without `max_age`, it ends with the browser (RFC 6265 §4.1.2.2).
+fn strict_cookie(name: &str, value: &str, path: &str, max_age: Option<u32>) -> String {
+    let max_age = max_age.map_or_else(String::new, |seconds| format!(" Max-Age={seconds};"));
+    format!("{name}={value}; Path={path};{max_age} Secure; HttpOnly; SameSite=Strict")
+}
+
+fn max_age_of(kind: SessionKind) -> Option<u32> {
+    (kind == SessionKind::Persistent).then_some(COOKIE_MAX_AGE_SECONDS)
 }

@@ -6,6 +6,8 @@
 //! | `GET callback` | the provider's redirect | redirect to `/` with the session cookie, or to `/?signOn=FAILURE` |
 //! | `POST backchannel-logout` | the provider | 200, or 400 |
 //!
+//! The parameter `temporary` of `start` declines "Stay signed in".
+//!
 //! No redirect depends on the request: the provider's URLs come from its metadata, and ours from the
 //! configuration.
 
@@ -19,13 +21,15 @@ use axum::{
     response::{AppendHeaders, IntoResponse, Response},
     routing::{get, post},
 };
-use mailrook_auth::{BrowserSessionId, SIGN_ON_TIMEOUT, SignOnFailure, SignOnReturn, SingleSignOn};
+use mailrook_auth::{
+    BrowserSessionId, SIGN_ON_TIMEOUT, SessionKind, SignOnFailure, SignOnReturn, SingleSignOn,
+};
 use mailrook_oauth::{AuthorizationResponse, FlowSecret};
 use serde_json::json;
 
 use super::{
-    COOKIE_MAX_AGE_SECONDS, ClientAddress, REQUEST_BYTES_MAX, device, session_cookie,
-    session_cookie_header, user::cookie,
+    COOKIE_MAX_AGE_SECONDS, ClientAddress, REQUEST_BYTES_MAX, device, max_age_of, session_cookie,
+    session_cookie_header, strict_cookie, user::cookie,
 };
 
 /// Path of the redirect URI.
@@ -35,11 +39,14 @@ const START_PATH: &str = "/auth/oidc/start";
 /// Cookie with the secret of a sign-in, and the id of the session that it replaces. It is
 /// `SameSite=Lax`, because the provider's site starts the navigation that must carry it.
 const FLOW_COOKIE: &str = "__Host-mailrook-sign-on";
+/// End of [`FLOW_COOKIE`] if the session will be temporary.
+const TEMPORARY_FLOW: &str = ".temporary";
 /// Cookie with the ID token, which the provider expects at logout. Keeping it in the browser keeps
 /// tokens out of the store and its backups.
 const ID_TOKEN_COOKIE: &str = "__Secure-mailrook-id";
 /// Cookie that is set from a sign-out until the next single sign-on. The provider's session may have
-/// survived, so that sign-on asks for credentials.
+/// survived, so that sign-on asks for credentials. A temporary session sets it from the start,
+/// because it may end without a sign-out.
 const SIGNED_OUT_COOKIE: &str = "__Host-mailrook-signed-out";
 /// Maximum length of an ID token in the ID token cookie; browsers keep 4,096 bytes (RFC 6265 §6.1).
 const ID_TOKEN_BYTES_MAX: usize = 3_900;
@@ -79,7 +86,10 @@ pub(crate) fn router(sign_on: Arc<WebmailSignOn>) -> Router {
 }
 
 async fn start(State(sign_on): SignOn, RawQuery(query): RawQuery, headers: HeaderMap) -> Response {
-    let reauthenticate = query.as_deref() == Some("confirm")
+    let query = query.unwrap_or_default();
+    let has = |wanted: &str| query.split('&').any(|name| name == wanted);
+    let suffix = if has("temporary") { TEMPORARY_FLOW } else { "" };
+    let reauthenticate = has("confirm")
         || cookie(&headers, SIGNED_OUT_COOKIE).is_some_and(|value| !value.is_empty());
     let (flow, url) = match sign_on.service.start(reauthenticate).await {
         Ok(started) => started,
@@ -88,7 +98,7 @@ async fn start(State(sign_on): SignOn, RawQuery(query): RawQuery, headers: Heade
     // The session cookie is `SameSite=Strict`, so it is not sent on the return.
     let session = session_cookie(&headers).and_then(BrowserSessionId::of_cookie);
     let session = session.map(|id| id.to_string()).unwrap_or_default();
-    let value = format!("{}.{session}", flow.reveal());
+    let value = format!("{}.{session}{suffix}", flow.reveal());
     redirect(url, vec![flow_cookie(&value, SIGN_ON_TIMEOUT.as_secs())])
 }
 
@@ -104,20 +114,28 @@ async fn callback(
     let Some(flow) = FlowSecret::parse(flow) else {
         return failed(SignOnFailure::Expired);
     };
+    let (kind, session) = match session.strip_suffix(TEMPORARY_FLOW) {
+        Some(session) => (SessionKind::Temporary, session),
+        None => (SessionKind::Persistent, session),
+    };
+    let device = device(&headers, kind);
     let back = SignOnReturn {
         flow: &flow,
         response: &response,
         replaces: BrowserSessionId::parse(session),
-        device: device(&headers),
+        device: &device,
         address,
     };
     match Box::pin(sign_on.service.finish(back)).await {
         Ok(session) => {
             let cookies = vec![
-                session_cookie_header(&session.cookie, COOKIE_MAX_AGE_SECONDS),
-                id_token_cookie(&session.id_token),
+                session_cookie_header(&session.cookie, max_age_of(kind)),
+                id_token_cookie(&session.id_token, max_age_of(kind)),
                 flow_cookie("", 0),
-                signed_out_cookie("", 0),
+                match kind {
+                    SessionKind::Persistent => signed_out_cookie("", 0),
+                    SessionKind::Temporary => signed_out_cookie("1", COOKIE_MAX_AGE_SECONDS),
+                },
             ];
             redirect("/".to_owned(), cookies)
         }
@@ -174,7 +192,7 @@ fn flow_cookie(value: &str, max_age: u64) -> String {
 /// Builds the cookies that a sign-out sets.
 pub(super) fn sign_out_cookies() -> [String; 2] {
     let signed_out = signed_out_cookie("1", COOKIE_MAX_AGE_SECONDS);
-    [id_token_cookie(""), signed_out]
+    [id_token_cookie("", None), signed_out]
 }
 
 /// Builds [`SIGNED_OUT_COOKIE`]. It is `SameSite=Lax`, because a sign-in may start from a page under another name.
@@ -185,13 +203,10 @@ fn signed_out_cookie(value: &str, max_age: u32) -> String {
 }
 
 /// Builds the cookie with an ID token. An empty or oversized token removes the cookie.
-fn id_token_cookie(token: &str) -> String {
+fn id_token_cookie(token: &str, max_age: Option<u32>) -> String {
     let (token, max_age) = match token.len() {
-        1..=ID_TOKEN_BYTES_MAX => (token, COOKIE_MAX_AGE_SECONDS),
-        _ => ("", 0),
+        1..=ID_TOKEN_BYTES_MAX => (token, max_age),
+        _ => ("", Some(0)),
     };
-    format!(
-        "{ID_TOKEN_COOKIE}={token}; Path=/auth/logout; Max-Age={max_age}; Secure; HttpOnly; \
-         SameSite=Strict"
-    )
+    strict_cookie(ID_TOKEN_COOKIE, token, "/auth/logout", max_age)
 }

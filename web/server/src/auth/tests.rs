@@ -266,3 +266,32 @@ async fn wrong_password_adds_no_credential() {
     let added = ask(&site, "POST /auth/app-passwords", &page, &form).await;
     assert_eq!(added.status, 200);
 }
+
+#[tokio::test]
+async fn temporary_cookie_ends_with_the_browser_until_the_user_stays() {
+    let site = site().await;
+    let cookie_of = |answer: Answer| {
+        assert_eq!(answer.status, 204, "{}", answer.body);
+        let cookie = answer.headers["set-cookie"].to_str().unwrap();
+        let (pair, attributes) = cookie.split_once("; ").unwrap();
+        (pair.to_owned(), attributes.contains("Max-Age"))
+    };
+    let form = FORM.replace('}', r#","staySignedIn":false}"#);
+    let (cookie, lasts) = cookie_of(ask(&site, "POST /auth/login", &[OWN_PAGE], &form).await);
+    assert!(!lasts);
+    let page = [OWN_PAGE, ("cookie", &*cookie)];
+    let form = r#"{"password":"secret","newPassword":"long enough"}"#;
+    let (cookie, lasts) = cookie_of(ask(&site, "POST /auth/password", &page, form).await);
+    assert!(!lasts);
+    let page = [OWN_PAGE, ("cookie", &*cookie)];
+    assert_eq!(
+        ask(&site, "POST /auth/activity", &page, "").await.status,
+        204
+    );
+    let listed = ask(&site, "GET /auth/sessions", &page, "").await;
+    assert!(listed.body.contains("Temporary"));
+    let stayed = ask(&site, "POST /auth/stay-signed-in", &page, "").await;
+    assert_eq!(cookie_of(stayed), (cookie.clone(), true));
+    let listed = ask(&site, "GET /auth/sessions", &page, "").await;
+    assert!(listed.status == 200 && !listed.body.contains("Temporary"));
+}

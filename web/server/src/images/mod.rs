@@ -93,8 +93,8 @@ impl IntoResponse for Image {
     fn into_response(self) -> Response {
         let headers = [
             (header::CONTENT_TYPE, self.media_type),
-            // Cache, so that reopening a message reveals nothing new to its sender.
-            (header::CACHE_CONTROL, "private, max-age=86400"),
+            // A browser's cache outlives the session, so the webmail keeps images in memory.
+            (header::CACHE_CONTROL, "no-store"),
             (
                 header::CONTENT_SECURITY_POLICY,
                 "default-src 'none'; sandbox",

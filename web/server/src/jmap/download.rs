@@ -50,11 +50,12 @@ pub(super) async fn download(
     add(header::CONTENT_DISPOSITION, &content_disposition(&name));
     add(header::X_CONTENT_TYPE_OPTIONS, "nosniff");
     add(header::CONTENT_SECURITY_POLICY, POLICY);
-    // A blob never changes (RFC 8620 §6.2).
-    add(
-        header::CACHE_CONTROL,
-        "private, immutable, max-age=31536000",
-    );
+    // A blob never changes (RFC 8620 §6.2), but a browser's cache outlives the session.
+    let caching = match user.session {
+        Some(_) => "no-store",
+        None => "private, immutable, max-age=31536000",
+    };
+    add(header::CACHE_CONTROL, caching);
     if let Some(size) = content.size {
         headers.insert(header::CONTENT_LENGTH, size.into());
     }

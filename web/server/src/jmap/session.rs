@@ -6,11 +6,13 @@ use axum::{
     http::{HeaderMap, Uri, header, uri::Authority},
     response::{IntoResponse, Response},
 };
-use mailrook_auth::RequestUser;
+use base64::{Engine, engine::general_purpose::STANDARD};
+use mailrook_auth::{BrowserLogins, RequestUser, SessionKind};
 use mailrook_jmap::{CORE_CAPABILITY, Limits, SharedAccount};
 use mailrook_jmap_principals::{
     PRINCIPALS_CAPABILITY, PRINCIPALS_OWNER_CAPABILITY, account_principal_id,
 };
+use mailrook_store_api::StoreError;
 use mailrook_types::{AccountId, Address};
 use serde_json::{Map, Value, json};
 
@@ -47,8 +49,32 @@ pub(super) async fn session(
     if let Some(web_push) = &server.web_push {
         web_push.advertise(&mut session).await;
     }
+    if user.session.is_some() {
+        let browser = browser_session(&server.logins, &user).await;
+        let browser = browser.map_err(|error| Problem::unavailable(&error))?;
+        let ended = || Problem::new(401, "the session has ended: sign in again");
+        session["mailrookBrowser"] = browser.ok_or_else(ended)?;
+    }
     let no_store = [(header::CACHE_CONTROL, "no-cache, no-store, must-revalidate")];
     Ok((no_store, Json(session)).into_response())
+}
+
+/// Describes the webmail's session and storage key; `None` if the session has just ended. RFC 8620
+/// §2 allows further properties, and this one saves the page a request.
+async fn browser_session(
+    logins: &BrowserLogins,
+    user: &RequestUser,
+) -> Result<Option<Value>, StoreError> {
+    let lifetime = logins.session_lifetime(user).await?;
+    let key = logins.storage_key(user.account).await?;
+    Ok(lifetime.zip(key).map(|(lifetime, key)| {
+        json!({
+            "isTemporary": lifetime.kind == SessionKind::Temporary,
+            "idleSeconds": lifetime.idle.as_secs_f64(),
+            "idleTimeoutSeconds": lifetime.idle_timeout.as_secs(),
+            "storageKey": STANDARD.encode(key),
+        })
+    }))
 }
 
 impl JmapServer {

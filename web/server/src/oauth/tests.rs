@@ -55,7 +55,16 @@ fn cookies(answer: &Answer) -> String {
 
 /// Signs in, and returns the browser's cookies.
 async fn sign_on(site: &Router, issuer: &TestIssuer, key: &TestSigningKey) -> String {
-    let started = ask(site, "GET /auth/oidc/start", &[HOST], "").await;
+    cookies(&sign_on_with("GET /auth/oidc/start", site, issuer, key).await)
+}
+
+async fn sign_on_with(
+    start: &str,
+    site: &Router,
+    issuer: &TestIssuer,
+    key: &TestSigningKey,
+) -> Answer {
+    let started = ask(site, start, &[HOST], "").await;
     assert!(location(&started).contains("redirect_uri=https%3A%2F%2Fmail.test%2F"));
     let response = issuer.authorize(key, location(&started), &json!({}));
     let [code, state, iss] =
@@ -66,7 +75,20 @@ async fn sign_on(site: &Router, issuer: &TestIssuer, key: &TestSigningKey) -> St
     assert_eq!(cookies(&other_browser), "");
     let finished = ask(site, &line, &[("cookie", &cookies(&started))], "").await;
     assert_eq!((finished.status, location(&finished)), (303, "/"));
-    cookies(&finished)
+    finished
+}
+
+#[tokio::test]
+async fn temporary_oidc_session_leaves_only_the_demand_for_credentials() {
+    let key = TestSigningKey::es256("k");
+    let issuer = TestIssuer::new(&[&key]).await;
+    let site = site(&issuer).await;
+    let finished = sign_on_with("GET /auth/oidc/start?temporary", &site, &issuer, &key).await;
+    let all = finished.headers.get_all("set-cookie").into_iter();
+    let all = all.map(|value| value.to_str().unwrap());
+    let lasting: Vec<_> = all.filter(|text| text.contains("Max-Age=3")).collect();
+    assert_eq!(lasting.len(), 1);
+    assert!(lasting[0].starts_with("__Host-mailrook-signed-out=1"));
 }
 
 #[tokio::test]
