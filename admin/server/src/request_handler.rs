@@ -271,6 +271,7 @@ impl RequestHandler {
     pub async fn handle(&self, request: AdminRequest) -> AdminResult {
         crate::request_checks::check_request(&request).map_err(AdminError::Invalid)?;
         Box::pin(self.check_not_synced(&request)).await?;
+        Box::pin(self.check_releases_no_mail(&request)).await?;
         Box::pin(self.keep_site_domain(&request)).await?;
         Box::pin(self.bind_names_before(&request)).await?;
         match request {

@@ -234,7 +234,8 @@ impl HookSession {
                         );
                     }
                     let note = |text: String| HookNote::new(name, &text, false);
-                    let quarantine = changed.quarantine.take().map(note);
+                    let quarantine = changed.quarantine.take();
+                    let quarantine = quarantine.map(|why| HookNote::of_quarantine(name, &why));
                     combined.quarantined_by.extend(quarantine);
                     combined.junk |= junk;
                     combined.notes.extend(explanation.map(note));

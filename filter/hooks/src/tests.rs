@@ -51,7 +51,7 @@ async fn each_filter_sees_what_those_before_it_left() {
     let second = Filter::milter(|command| match command {
         b'E' => vec![
             (b'm', b"\0\0\0\x01X-First\0seen\0"),
-            (b'q', b"odd\0"),
+            (b'q', b"b\xc3\xb6se\n\0"),
             (b'a', b""),
         ],
         _ => vec![(b'c', b"")],
@@ -63,7 +63,10 @@ async fn each_filter_sees_what_those_before_it_left() {
     };
     assert_eq!(
         changes.quarantined_by,
-        [HookNote::new("test", "odd", false)]
+        [HookNote {
+            text: "böse?".to_owned(),
+            ..HookNote::new("test", "", false)
+        }]
     );
     assert!(!changes.junk);
     assert_eq!(

@@ -71,7 +71,7 @@ impl RecipientChange {
 pub struct HookNote {
     /// Name of the hook.
     pub hook: String,
-    /// Text in printable ASCII on one line.
+    /// Text on one line, in printable ASCII unless it is the reason for a quarantine.
     pub text: String,
     /// The hook failed, and the mail was accepted without it.
     pub failed: bool,
@@ -81,6 +81,17 @@ pub struct HookNote {
 const NOTE_CHARS_MAX: usize = 400;
 
 impl HookNote {
+    /// Keeps the letters of all scripts, because the reason goes into no header.
+    pub(crate) fn of_quarantine(hook: &str, reason: &str) -> HookNote {
+        let is_shown = |c: char| c.is_alphanumeric() || matches!(c, ' '..='~');
+        let reason = &reason[..reason.floor_char_boundary(NOTE_CHARS_MAX)];
+        HookNote {
+            hook: hook.to_owned(),
+            text: reason.replace(|c: char| !is_shown(c), "?"),
+            failed: false,
+        }
+    }
+
     pub(crate) fn new(hook: &str, text: &str, failed: bool) -> HookNote {
         let printable = |c| if matches!(c, ' '..='~') { c } else { '?' };
         HookNote {

@@ -39,11 +39,17 @@ impl OriginalClient {
         let text = String::from_utf8_lossy(value);
         let words: Vec<&str> = text.split_ascii_whitespace().collect();
         let is_by = |word: &&str| word.eq_ignore_ascii_case("by");
-        let end = words.iter().rposition(is_by)?;
+        // Quotes are paired from the end, where the HELO name cannot unbalance them.
+        let mut is_quoted = false;
+        let unquoted = words.iter().rposition(|word| {
+            is_quoted ^= has_unpaired_quote(word);
+            !is_quoted && is_by(word)
+        });
+        let end = unquoted.or_else(|| words.iter().rposition(is_by))?;
         let [from, name, comments @ ..] = &words[..end] else {
             return None;
         };
-        // The sender can put a second "by" into the HELO name, or into a quoted envelope address.
+        // The sender can put a second "by" into the HELO name.
         if !from.eq_ignore_ascii_case("from") || comments.iter().any(is_by) {
             return None;
         }
@@ -79,6 +85,12 @@ impl OriginalClient {
             _ => None,
         }
     }
+}
+
+/// True if the word opens or closes a quoted string (RFC 5321 §4.1.2).
+fn has_unpaired_quote(word: &str) -> bool {
+    let unescaped = word.replace(r"\\", "").replace(r#"\""#, "");
+    unescaped.matches('"').count() % 2 == 1
 }
 
 /// Parses a bare address, or a literal (RFC 5321 §4.1.3) that a port may follow.
@@ -121,6 +133,17 @@ mod tests {
             }
             for injected in ["x (x [203.0.113.6]) by gw", "x (203.0.113.6) HELO"] {
                 assert_eq!(find(&format.replace("NAME", injected)), None, "{format}");
+            }
+        }
+    }
+
+    #[test]
+    fn quoted_envelope_address_does_not_hide_the_client() {
+        for local in [r#""a [203.0.113.6] by b""#, r#""a\" by \" by b\\""#] {
+            for helo in ["a.test", "a\"b"] {
+                let tail = format!("(envelope-from <{local}@bank.test>) for <{local}@own.test>");
+                let field = format!("from {helo} (mx.test [192.0.2.7]) by gw {tail}");
+                assert_eq!(find(&field), Some(format!("{helo} 192.0.2.7")), "{field}");
             }
         }
     }

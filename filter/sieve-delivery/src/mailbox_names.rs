@@ -193,6 +193,8 @@ impl Attempt<'_> {
             .mailboxes
             .into_iter()
             .find(|it| it.status.id == folder.id);
+        // Nor to a folder such as Trash or Junk, which is emptied unread.
+        let found = found.filter(|it| is_bound || it.special_use.is_none());
         Ok(found.map(|it| it.name))
     }
 

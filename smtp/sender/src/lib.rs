@@ -71,6 +71,7 @@ mod testing;
 mod tests;
 mod transport;
 mod undeliverable;
+mod unfinished_domains;
 mod vacant_postmaster;
 
 pub use backend_transport::{BackendTransport, RelayDenial, VerifiedResolution, was_routed_to};
@@ -96,8 +97,8 @@ pub use runner::{QueueRunner, QueueRunnerHandle};
 pub use schedule::RetrySchedule;
 pub use sender_policies::{
     HoldCause, HoldRecord, LimitIndex, LimitOverrides, RelayCredentials, RelayTls, RelayedSender,
-    SenderPolicies, SenderRelay, SendingHold, SendingHolds, SendingLimit, retain_outbound,
-    retain_redirected,
+    SenderPolicies, SenderRelay, SendingHold, SendingHolds, SendingLimit, is_sent_for,
+    retain_outbound, retain_redirected,
 };
 pub use settings::QueueRunnerSettings;
 pub use shaping::{PausedProvider, Provider, TrafficShaper, retry_providers};
@@ -115,4 +116,5 @@ pub use undeliverable::{
     FailingTargets, FullStore, UNDELIVERABLE_EXPIRY_TICK, UNDELIVERABLE_JOB_OVERHEAD,
     UNDELIVERABLE_RETENTION, UndeliverableExpiry,
 };
+pub use unfinished_domains::{mark_domains, unfinished_domains};
 pub use vacant_postmaster::awaits_postmaster;

@@ -63,7 +63,7 @@ pub use outgoing::{
     DomainSigner, DomainSigners, OutgoingMailDependencies, SendingLimits, SieveOutbound,
     SignerLookup, separate_body, withheld_signatures,
 };
-pub use policy::{local_domain, mark_domains, unfinished_domains};
+pub use policy::local_domain;
 pub use relay_permission::RelayPermission;
 pub use reply_reader::read_reply;
 pub use server::{SmtpEndpoint, SmtpServer, SmtpServerDependencies, connection_refusal_reply};

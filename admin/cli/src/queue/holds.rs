@@ -105,7 +105,7 @@ pub(super) fn release(
     context.output.print(&value, || {
         let mut text = match ended.changed {
             true => format!("Ended the hold on {user}."),
-            false => format!("{user} was not on hold."),
+            false => format!("New mail from {user} is not being held."),
         };
         if delete {
             text += &format!(" Deleted {}.", queued_jobs(deleted_jobs));

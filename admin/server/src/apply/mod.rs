@@ -14,7 +14,7 @@ use std::collections::HashSet;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_admin_api::{AdminReply, Declaration, Finding, Severity, Subsystem};
-use mailrook_smtp_server::{mark_domains, unfinished_domains};
+use mailrook_sender::{mark_domains, unfinished_domains};
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls,
     meta::{

@@ -407,7 +407,16 @@ impl Change<'_> {
             && job.is_held()
             && !is_own_hold
             && reason != Some(HoldReason::Undeliverable);
+        // A job keeps its destination if only some of its recipients are renamed into other domains.
+        let has_left = |of: &Domain| *of != job.info.destination && !scope.contains(of);
+        let has_foreign_copy = *domain == job.info.destination
+            && job
+                .info
+                .recipients
+                .iter()
+                .any(|to| has_left(&to.address.domain));
         match self.action {
+            QueueAction::Delete | QueueAction::Bounce if has_foreign_copy => None,
             QueueAction::Hold if job.is_held() => None,
             QueueAction::Redirect => None,
             QueueAction::Delete | QueueAction::Bounce if is_protected => {

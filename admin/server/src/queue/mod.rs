@@ -19,6 +19,7 @@ mod quarantine;
 mod quarantined_reports;
 mod queue_info;
 mod redirect;
+mod removals;
 mod senders;
 mod undeliverable;
 

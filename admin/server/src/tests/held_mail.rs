@@ -145,7 +145,8 @@ async fn digests_pause_while_mail_awaits_a_vacant_postmaster() {
     earlier.jobs[0].due = None;
     let to = &mut earlier.jobs[0].recipients[0];
     (to.address, to.target) = (Address::parse("postmaster@a.test").unwrap(), None);
-    to.last_diagnostic = Some("it has no recipient, and needs an alias (4.3.5)".to_owned());
+    to.last_diagnostic =
+        Some("postmaster@example.test has no recipient, and needs an alias (4.3.5)".to_owned());
     server.twin.enqueue(earlier, None, None).await.unwrap();
     for day in 0..3 {
         assert_eq!(review(&server, start, day).await, [1, 1, 0]);

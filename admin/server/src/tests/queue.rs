@@ -425,3 +425,35 @@ impl MailQueue for Half {
         Half::away()
     }
 }
+
+#[tokio::test]
+async fn removal_that_would_release_queued_mail_needs_a_hold_first() {
+    let of_domain = json!({"command": "domain-remove", "domain": "example.test"});
+    let of_account = json!({"command": "account-remove", "address": "one@example.test"});
+    for (from, to, removal, advice) in [
+        ("a@x.test", "b@example.test", &of_domain, "--recipient"),
+        ("b@example.test", "a@x.test", &of_domain, "--sender"),
+        ("one@example.test", "a@x.test", &of_account, "--account"),
+    ] {
+        let server = start();
+        let add = json!({"command": "domain-add", "domain": "example.test", "without_keys": true});
+        server.ask(add).await;
+        if *removal == of_account {
+            let add = json!({"command": "account-add", "address": from, "password": null});
+            server.ask(add).await;
+        }
+        let suspend =
+            json!({"command": "hosting", "operation": "suspend", "domain": "example.test"});
+        server.ask(suspend).await;
+        enqueue(&server.twin, "c@y.test", &["d@x.test"], 0, b"A: 1\r\n\r\n").await;
+        let id = enqueue(&server.twin, from, &[to], 0, b"B: 1\r\n\r\n").await;
+        let said = server.ask(removal.clone()).await;
+        assert!(said["refused"].to_string().contains(advice), "{said}");
+
+        let hold =
+            json!({"command": "queue-change", "jobs": [format!("{id}.0")], "change": "hold"});
+        server.ask(hold).await;
+        let said = server.ask(removal.clone()).await;
+        assert_eq!(said["done"], true, "{said}");
+    }
+}

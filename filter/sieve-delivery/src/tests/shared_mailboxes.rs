@@ -11,7 +11,9 @@ use mailrook_store_api::{
         account_operation,
     },
 };
-use mailrook_types::{Feature, Flags, MailboxId, MailboxName, Rights, RightsUpdate, SystemFlags};
+use mailrook_types::{
+    Feature, Flags, MailboxId, MailboxName, Rights, RightsUpdate, SpecialUse, SystemFlags,
+};
 
 use super::rig::{A, B, Rig, address, mail};
 
@@ -255,11 +257,11 @@ async fn name_keeps_the_meaning_that_it_had_when_first_saved() {
 async fn webmail_rule_follows_its_folder_but_no_successor() {
     for is_bound in [true, false] {
         let rig = Rig::new().await;
-        let (account, id) = (rig.id(A).await, rig.create(A, "Bills").await);
+        let (account, folder) = (rig.id(A).await, rig.create(A, "Bills").await);
         let id = if is_bound {
-            format!("{id}@{account}")
+            format!("{folder}@{account}")
         } else {
-            id.to_string()
+            folder.to_string()
         };
         let text = [
             "# Mailrook webmail rules, format 2.",
@@ -283,6 +285,11 @@ async fn webmail_rule_follows_its_folder_but_no_successor() {
         rig.deliver(&rig.node(), &mail(1)).await;
         assert_eq!(rig.count(A, "Paid").await, 1);
         if !is_bound {
+            let trash = account_operation::set_special_use(folder, Some(SpecialUse::Trash));
+            rig.write(A, trash).await;
+            rig.deliver(&rig.node(), &mail(3)).await;
+            assert_eq!(rig.count(A, "Paid").await, 1);
+
             let successor = MailboxRef::Id(rig.create(A, "Bills").await);
             let share = account_operation::set_acl(
                 successor,

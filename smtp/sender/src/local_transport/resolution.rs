@@ -16,11 +16,11 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     LocalTransport,
-    results::{refused_result, store_error_result},
+    results::{deferred_result, refused_result, store_error_result},
 };
 use crate::{
     DeliveryResult, is_program_account, is_system_user, resolve_system_mail_reader,
-    vacant_postmaster::vacancy,
+    unfinished_domains, vacant_postmaster::vacancy,
 };
 
 /// Time for which an attempt waits while a recipient migrates to or from an external back end. A
@@ -190,7 +190,7 @@ impl LocalTransport {
                     "the address now resolves to a remote recipient",
                 ))
             }
-            Ok(RecipientResolution::NoSuchUser) => Err(no_such_user()),
+            Ok(RecipientResolution::NoSuchUser) => Err(unknown_address(directory, address).await),
             Ok(RecipientResolution::TooManyTargets) => Err(refused_result(
                 "5.2.4",
                 "the address expands to too many recipients for one message",
@@ -255,6 +255,17 @@ pub(super) async fn account_record(
         Ok(Some(record)) => Ok(*record),
         Ok(None) => Err(no_such_user()),
         Err(error) => Err(store_error_result(&error)),
+    }
+}
+
+/// Refuses an address that does not exist, unless `mailrook apply` may be about to add it.
+async fn unknown_address(directory: &dyn AccountDirectory, address: &Address) -> DeliveryResult {
+    match unfinished_domains(directory).await {
+        Ok(domains) if domains.contains(&address.domain) => {
+            deferred_result("4.3.0", "this domain is still being set up")
+        }
+        Ok(_) => no_such_user(),
+        Err(error) => store_error_result(&error),
     }
 }
 

@@ -509,3 +509,23 @@ async fn bounce_of_a_program_reaches_the_administrator() {
         assert_eq!(received, expected, "{sender} {account}");
     }
 }
+
+#[tokio::test]
+async fn queued_mail_for_an_unknown_address_waits_while_its_domain_is_unfinished() {
+    let store = Arc::new(twin().await);
+    let transport = LocalTransport::new(Arc::clone(&store) as _, Arc::clone(&store) as _);
+    let mut job = crate::testing::job(1);
+    job.recipients[0].1 = recipient("new@example.test");
+    let domains = [domain("example.test")];
+    for is_unfinished in [true, false] {
+        crate::mark_domains(&*store, &domains, is_unfinished)
+            .await
+            .unwrap();
+        let result = transport.resolve(&job).await.remove(0).err().unwrap();
+        assert_eq!(
+            matches!(result, DeliveryResult::Deferred(_)),
+            is_unfinished,
+            "{result:?}"
+        );
+    }
+}

@@ -35,6 +35,7 @@ pub use limits::{LimitIndex, LimitOverrides, SendingLimit};
 use relays::RelayIndex;
 pub use relays::{RelayCredentials, RelayTls, RelayedSender, SenderRelay};
 pub(crate) use senders::causing_account;
+pub use suspension::is_sent_for;
 
 use crate::{
     HourlyCounters, MailTransport, OutboundRoute, outbound_route::RouteSelector,

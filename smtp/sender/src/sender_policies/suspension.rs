@@ -58,6 +58,11 @@ pub(super) async fn reason_to_defer(
     Ok(None)
 }
 
+/// True if the message is sent, forwarded or signed in the name of `domain`.
+pub fn is_sent_for(envelope: &QueuedEnvelope, domain: &Domain) -> bool {
+    envelope_domains(envelope).contains(domain) || signing_domains(envelope).contains(domain)
+}
+
 /// Returns the domains of the envelope sender and of the address that forwarded the message. They
 /// stand in for the domain of a program, a device or a removed account.
 fn envelope_domains(envelope: &QueuedEnvelope) -> Vec<Domain> {

@@ -21,7 +21,6 @@ mod subaddress;
 mod unfinished_domains;
 
 pub use recipient::local_domain;
-pub use unfinished_domains::{mark_domains, unfinished_domains};
 
 pub(crate) use from_alignment::check as check_name;
 pub(crate) use hello::check as check_hello;

@@ -476,3 +476,39 @@ async fn quarantine_keeps_its_reason_when_the_site_takes_it_over() {
     assert_eq!([&shown["reason"], &shown["detail"]], ["rule", "the detail"]);
     assert_eq!(shown["domain"], Value::Null);
 }
+
+#[tokio::test(start_paused = true)]
+async fn domain_role_cannot_delete_the_copy_of_a_recipient_who_has_left() {
+    let caller = Box::pin(Caller::new(&own(Role::Domain))).await;
+    let site = &caller.site;
+    site.add_plain_domain("new.test").await;
+    site.run("account-add", json!({"address": "bob@new.test"}))
+        .await;
+    let [stayed, former, current] =
+        ["user@own.test", "bob@own.test", "bob@new.test"].map(|to| Address::parse(to).unwrap());
+    let account = site.handler.known_account(&current).await.unwrap().id;
+    let body = PreparedMessage::new(PHISHING.as_bytes()).unwrap().into();
+    let (needs, lifetime) = (TransportRequirements::default(), Duration::from_secs(3600));
+    let mut mail = OutgoingMessage::new_dsn(stayed, body, needs, "", Timestamp::now(), lifetime);
+    let mut moved = mail.jobs[0].recipients[0].clone();
+    moved.address = former;
+    moved.target = Some(LocalTarget {
+        account,
+        filing: None,
+    });
+    mail.jobs[0].recipients.push(moved);
+    let queued = site.handler.queue.enqueue(mail, None, None).await.unwrap();
+    let id = QueuedMessageName {
+        shard: queued.shard,
+        id: queued.message.unwrap(),
+    };
+
+    let mut delete = json!({"jobs": [format!("{id}.0")], "change": "delete"});
+    assert_eq!(
+        caller.get("queue-change", delete.clone()).await["changed_jobs"],
+        0
+    );
+    delete["recipient"] = json!("user@own.test");
+    assert_eq!(caller.get("queue-change", delete).await["changed_jobs"], 1);
+    assert_eq!(site.listed(json!({"to": "bob@new.test"})).await.len(), 1);
+}
