@@ -328,10 +328,29 @@ pub(super) fn open_state(
         }
         opened => opened?,
     };
-    if let Err(error) = state.remove_leftovers() {
+    if let Err(error) = quarantine_replaced(dir, shard, &state) {
+        tracing::warn!(%shard, %error, "cannot quarantine the damaged tables yet");
+    } else if let Err(error) = state.remove_leftovers() {
         tracing::warn!(%shard, %error, "cannot delete the files of earlier snapshots yet");
     }
     Ok(state)
+}
+
+/// Moves the tables that a rebuild has replaced to the quarantine.
+fn quarantine_replaced(
+    dir: &DataDir,
+    shard: ShardId,
+    state: &GroupStateStore,
+) -> std::io::Result<()> {
+    let marker = state.rebuilt_marker();
+    if !marker.try_exists()? {
+        return Ok(());
+    }
+    for folder in state.replaced_folders()? {
+        dir.quarantine_tables(shard, &folder)
+            .map_err(std::io::Error::other)?;
+    }
+    std::fs::remove_file(marker)
 }
 
 /// Opens the log after checking it against the state stores and the hard state.

@@ -78,7 +78,9 @@ impl NodeInner {
         // The log contains whatever the final flush fails to write.
         drop(before.close());
         if before.take_rebuilt() {
-            self.quarantine_replaced(before, shard);
+            let cause = before.suspension().map(|known| known.cause.as_str());
+            // Log at error level, so that `status` shows it until an administrator has seen it.
+            tracing::error!(%shard, cause, "a damaged replica was rebuilt from an intact one; check the disk");
         }
         let mode = match before.is_damaged() {
             true => OpenMode::Damaged,
@@ -103,18 +105,6 @@ impl NodeInner {
             }
             Err(error) => Err(failure(shard, error)),
         }
-    }
-
-    /// Moves the tables that a rebuild has replaced to the quarantine.
-    fn quarantine_replaced(&self, state: &GroupStateStore, shard: ShardId) {
-        for folder in state.replaced_folders().unwrap_or_default() {
-            if let Err(error) = self.dir.quarantine_tables(shard, &folder) {
-                tracing::warn!(%shard, %error, "cannot quarantine the damaged tables; they will be deleted");
-            }
-        }
-        let cause = state.suspension().map(|known| known.cause.as_str());
-        // Log at error level, so that `status` shows it until an administrator has seen it.
-        tracing::error!(%shard, cause, "a damaged replica was rebuilt from an intact one; check the disk");
     }
 
     /// Checks the log against `state`, and starts a replica in place of `old`, which is shut down.

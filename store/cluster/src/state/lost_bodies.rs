@@ -34,6 +34,12 @@ pub(crate) fn lost_chunks(folder: &Path) -> Vec<DamagedChunk> {
     keys.into_iter().map(DamagedChunk::lost).collect()
 }
 
+/// False for the placeholders of a lost chunk: a transfer's, and the bare format byte that a restore
+/// leaves. An old copy may still have one for a chunk that was repaired since.
+pub(crate) fn has_content(value: &[u8]) -> bool {
+    value.len() > 1 && value != LOST_BODY
+}
+
 impl DamagedChunk {
     pub(crate) fn lost(key: Vec<u8>) -> DamagedChunk {
         let cause = LOST.to_owned();

@@ -11,6 +11,7 @@
 //! groups/SHARD/state-N/   a RocksDB: column families `default` (our own record), `index`, `detail`, `body`
 //! groups/SHARD/staging/   the same, while the replica catches up
 //! groups/SHARD/rebuild/   the same, while damaged tables are rebuilt
+//! groups/SHARD/rebuilt    empty; present until the tables that a rebuild replaced are quarantined
 //! ```
 //!
 //! RocksDB's WAL is disabled, because the shared Raft log serves that purpose. The applied position
@@ -57,7 +58,7 @@ pub(crate) use damage::{Damage, DamageTracker, DamagedChunk};
 pub(crate) use disk_check::{
     ChunkRewrite, DAMAGED_CHUNKS_MAX, ScrubPosition, ScrubSlice, read_body,
 };
-pub(crate) use lost_bodies::{LOST_CHUNKS_MAX, lost_chunks};
+pub(crate) use lost_bodies::{LOST_CHUNKS_MAX, has_content, lost_chunks};
 pub(crate) use progress_view::ProgressView;
 pub(crate) use rocksdb_engine::RocksDbEngine;
 pub(crate) use salvage::salvage_chunk;

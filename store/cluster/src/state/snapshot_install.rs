@@ -72,6 +72,9 @@ impl GroupStateStore {
                 "the replica advanced during its rebuild; fetching the remaining changes".into(),
             ));
         }
+        let marker = self.rebuilt_marker();
+        replace_file(&marker, b"")
+            .map_err(|error| KvError::Engine(format!("writing {}: {error}", marker.display())))?;
         let (_, applied) = self.switch_to(&self.rebuild_folder())?;
         self.set_rebuilding(false);
         self.is_rebuilt.store(true, Ordering::Release);

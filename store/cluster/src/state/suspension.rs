@@ -82,6 +82,11 @@ impl GroupStateStore {
         self.dir.join("rebuild")
     }
 
+    /// Returns the file that marks the replaced tables for the quarantine, even across a crash.
+    pub(crate) fn rebuilt_marker(&self) -> PathBuf {
+        self.dir.join("rebuilt")
+    }
+
     /// True if state transfers go to [`GroupStateStore::rebuild_folder`].
     pub(crate) fn is_rebuilding(&self) -> bool {
         self.is_rebuilding.load(Ordering::Acquire)

@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, Weak};
 
-use mailrook_kv::{KeySpace, LOST_BODY};
+use mailrook_kv::KeySpace;
 use mailrook_types::{NodeId, ShardId};
 
 use super::{
@@ -13,8 +13,11 @@ use super::{
     repair::{ENTRY_TIMEOUT, with_state},
 };
 use crate::{
-    ConsensusGroup, GroupStatus, Node, group::raft::RaftGroup, node::NodeInner,
-    simulation::run_blocking, state::salvage_chunk,
+    ConsensusGroup, GroupStatus, Node,
+    group::raft::RaftGroup,
+    node::NodeInner,
+    simulation::run_blocking,
+    state::{has_content, salvage_chunk},
 };
 
 /// Log index with which a request accepts a copy of any age.
@@ -75,12 +78,6 @@ impl ChunkDonors {
     pub(super) fn have_all_responded(&self) -> bool {
         !self.has_silent_member
     }
-}
-
-/// False for the placeholders of a lost chunk: a transfer's, and the bare format byte that a restore
-/// leaves. An old copy may still have one for a chunk that was repaired since.
-fn has_content(value: &[u8]) -> bool {
-    value.len() > 1 && value != LOST_BODY
 }
 
 /// Returns a group's voters and learners, except `own`.

@@ -13,7 +13,10 @@ use super::{
     scrub::{flip, until},
     test_cluster::{Cluster, ONE},
 };
-use crate::{ConsensusGroup, GroupError, RaftRole, RepairStage, group::raft::RaftGroup};
+use crate::{
+    ConsensusGroup, GroupError, RaftRole, RepairStage, group::raft::RaftGroup, log::log_id,
+    node::opened_data_dir::open_state, state::OpenMode,
+};
 
 const BODY: [u8; 2000] = [7; 2000];
 
@@ -231,5 +234,33 @@ async fn stuck_flush_is_reported() {
     drop(release);
     holder.join().unwrap();
     until("its end", || node.maintenance_stalled_for().is_zero()).await;
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn crash_after_a_rebuild_quarantines_the_replaced_tables() {
+    let root = tempfile::tempdir().unwrap();
+    let node = super::start(root.path()).await;
+    // The node runs no replica of this shard, so only the files carry over between openings.
+    let (inner, shard) = (&node.inner, ShardId(9));
+    let open = |mode| open_state(&inner.state_engine, &inner.dir, shard, mode).unwrap();
+    let state = open(OpenMode::CreateIfMissing);
+    state.checkpoint(&state.rebuild_folder()).unwrap();
+    state.install_rebuilt(log_id(1, 1, 1)).unwrap();
+    drop(state);
+    let state = open(OpenMode::Existing);
+    assert_eq!(inner.dir.quarantined_tables(shard).len(), 1);
+
+    // Tables that an ordinary catch-up replaces are still deleted.
+    state.checkpoint(&state.staging_folder()).unwrap();
+    state.install(&state.staging_folder()).unwrap();
+    drop(state);
+    assert!(
+        open(OpenMode::Existing)
+            .replaced_folders()
+            .unwrap()
+            .is_empty()
+    );
+    assert_eq!(inner.dir.quarantined_tables(shard).len(), 1);
     node.shutdown().await;
 }

@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     simulation::run_blocking,
-    state::{GroupStateStore, StateStore, read_body, read_uncached},
+    state::{GroupStateStore, StateStore, has_content, read_body, read_uncached},
 };
 
 /// Records per range. A matching range costs about 50 bytes, and a differing range 8 more bytes per
@@ -235,15 +235,20 @@ impl Reconciler<'_> {
     /// placeholder if `marks_loss` is set.
     async fn salvage(&self, key: Vec<u8>, marks_loss: bool) -> io::Result<Option<Change>> {
         let replica = self.replica.clone();
+        let can_mark = marks_loss && self.allows_lost_bodies;
         let salvaged = self.with_staging(move |staging| {
+            // A restore's placeholder reads without an error, so the scrub would never replace it.
+            let is_kept = |body: &[u8]| !can_mark || has_content(body);
             let is_absent = match read_body(staging, &key, None) {
-                Ok(Some(_)) => return Ok(None),
-                Ok(None) => true,
+                Ok(Some(body)) if is_kept(&body) => return Ok(None),
+                Ok(_) => true,
                 Err(KvError::Damaged(_)) => false,
                 Err(error) => return Err(error),
             };
             if let Some(replica) = replica {
-                if let Some(body) = replica.intact_body(&key) {
+                if let Some(body) = replica.intact_body(&key)
+                    && is_kept(&body)
+                {
                     return Ok(Some((key, Some(body))));
                 }
                 replica.list_lost_body(&key);

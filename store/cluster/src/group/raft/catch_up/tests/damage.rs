@@ -36,3 +36,13 @@ async fn intact_chunk_of_either_side_survives_and_a_lost_one_is_marked() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn placeholder_of_a_restore_is_no_intact_copy() {
+    let leader = store_of(&state(2, Some(CORRUPT)));
+    let replica = store_of(&state(1, Some([0].as_slice())));
+    attempt(&leader, &replica, Some(body_keys), usize::MAX)
+        .await
+        .unwrap();
+    assert_eq!(pairs_of(&replica), state(2, Some(LOST_BODY)));
+}
