@@ -141,6 +141,7 @@ features! {
     DetailSummaries = 15, "listing header fields without reading bodies";
     FollowerQueries = 15, "confirming the leader's term with a query";
     BodyRanges = 15, "reading a range of a body from another node";
+    JoinTokenRevocation = 15, "revoking join tokens in a CA rotation";
     WordLookups = 15, "searching the word index of another node";
 }
 

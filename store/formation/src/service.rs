@@ -177,6 +177,10 @@ impl FormationService {
         let expires = Timestamp::now().saturating_add(TOKEN_LIFETIME);
         let add = meta_command::add_join_token(token.secret_hash(), expires);
         member.directory.write(add).await??;
+        // A CA rotation that began since the first check may have missed this token.
+        member
+            .adopt_secret(secret, &node_records(&*member.directory).await?)
+            .await?;
         // Last, because it cannot be undone.
         if let Some(former) = former {
             member.remove_former(former, &removals(&nodes)).await?;

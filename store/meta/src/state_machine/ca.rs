@@ -1,5 +1,7 @@
 //! Commands that manage the cluster's CA. Certificates and keys are opaque to this crate.
 
+use mailrook_types::Feature;
+
 use super::{CommandHandler, HandlerError, HandlerResult, invalid, limit};
 use crate::{
     CaKeyPair, ClusterCaRecord, MetaRefusal, MetaReply, key,
@@ -63,6 +65,10 @@ impl CommandHandler<'_, '_> {
         }
         ca.trusted.push(successor.certificate.clone());
         check_certificates(&ca.trusted, &successor)?;
+        // A token names the old CA, but only its holder checks that.
+        if self.tables().has_feature(Feature::JoinTokenRevocation)? {
+            self.revoke_join_tokens()?;
+        }
         ca.epoch += 1;
         put(self.view, key::cluster(key::CA), &ca);
         put(self.view, key::cluster(key::CA_SUCCESSOR), &successor);

@@ -320,6 +320,17 @@ impl CommandHandler<'_, '_> {
         Ok(MetaReply::Done)
     }
 
+    /// Marks all tokens as used, so that a delayed retry cannot add one again.
+    pub(super) fn revoke_join_tokens(&mut self) -> Result<(), KvError> {
+        for token in self.tables().join_tokens()? {
+            self.put_token(JoinTokenRow {
+                used: true,
+                ..token
+            });
+        }
+        Ok(())
+    }
+
     fn put_token(&mut self, token: JoinTokenRow) {
         put(self.view, key::join_token(&token.secret_hash), &token);
     }

@@ -5,7 +5,7 @@ use mailrook_meta::{
     PrivateKeyPem,
 };
 
-use crate::cluster::rig::Group;
+use crate::cluster::rig::{Group, join, node, token};
 
 fn put(epoch_before: u64, trusted: &[&str], certificate: &str, key: &str) -> MetaCommand {
     MetaCommand::PutClusterCa {
@@ -87,6 +87,35 @@ fn a_rotation_goes_step_by_step() {
         panic!()
     };
     assert_eq!(ca.signer, successor);
+}
+
+#[test]
+fn rotation_revokes_earlier_join_tokens_from_level_15() {
+    let upgraded = |id| {
+        let mut description = node(id);
+        description.levels.highest = 15;
+        description
+    };
+    for level in [14, 15] {
+        let mut group = Group::new();
+        group.done(MetaCommand::AnnounceNode(upgraded(1)));
+        group.done(MetaCommand::RaiseFeatureLevel { to: level });
+        group.done(put(0, &["old"], "old", "key-1"));
+        group.done(token(2, 60_000));
+        group.done(MetaCommand::BeginCaRotation {
+            epoch_before: 1,
+            successor: CaKeyPair {
+                certificate: "new".to_owned(),
+                key: PrivateKeyPem::new("key-2"),
+            },
+        });
+        // A delayed retry does not revive the token.
+        group.done(token(2, 60_000));
+        let reply = group.apply(join(2, upgraded(2)));
+        let is_revoked = reply == MetaReply::Refused(MetaRefusal::NoSuchJoinToken);
+        assert_eq!(is_revoked, level == 15, "{reply:?}");
+        group.join(upgraded(3));
+    }
 }
 
 #[test]
