@@ -44,9 +44,10 @@ const VARIABLE: &str = "MAILROOK_LOG";
 /// (systemd.exec(5)).
 const JOURNAL_VARIABLE: &str = "JOURNAL_STREAM";
 
-/// Log filter that silences libraries that dump their internal state; Mailrook's own code logs the
-/// relevant events.
-const DUMPING: &str = "openraft=off,hickory_net=off,hickory_proto=off";
+/// Log filter that silences libraries that dump their internal state, or call a torn write
+/// "Corruption"; Mailrook's own code logs the relevant events.
+const DUMPING: &str =
+    "openraft=off,hickory_net=off,hickory_proto=off,raft_engine::file_pipe_log::pipe_builder=error";
 
 /// Timeout for writing the queued lines at exit.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -283,6 +284,7 @@ mod tests {
             let said = written(LogFormat::Text, LogDestination::Journal, *level, || {
                 tracing::error!(target: "openraft::core", "Inner(..)");
                 tracing::error!(target: "hickory_net::dnssec", "response: Message(..)");
+                tracing::warn!(target: "raft_engine::file_pipe_log::pipe_builder", "Corruption");
                 tracing::error!("the disk is full");
             });
             assert_eq!(said, "<3>ERROR the disk is full\n", "{level:?}");

@@ -433,7 +433,7 @@ pub fn node_table(nodes: &[ClusterNodeStatus], all: bool) -> String {
             .clock_ahead_ms
             .filter(|ms| ms.unsigned_abs() > CLOCK_OFF_MS && node.state != "removed");
         let state = match off {
-            Some(ms) => format!("{state}, clock {} others", clock_off(ms)),
+            Some(ms) => format!("{state}, clock {} cluster time", clock_off(ms)),
             None => state,
         };
         let state = match &node.client_drain {

@@ -7,6 +7,10 @@ use super::{CliError, Context};
 
 /// Erases deleted mail on all nodes, and fails if some may remain.
 pub fn run(no_wait: bool, context: &Context) -> Result<(), CliError> {
+    if !no_wait {
+        let notice = "if mail was just deleted, erasure first waits five minutes for its readers";
+        context.output.warn(notice);
+    }
     let report = context.send(AdminRequest::erase_deleted(no_wait))?;
     context.output.print(&report, || text(&report));
     match report.remaining.is_empty() {

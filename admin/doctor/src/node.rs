@@ -379,7 +379,7 @@ fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
             && ms.unsigned_abs() > CLOCK_OFF_MS
         {
             let off = clock_off(ms);
-            let found = format!("The clock of the node {name} is {off} the other nodes.");
+            let found = format!("The clock of the node {name} is {off} the cluster's time.");
             let advice = "Synchronise the clock with NTP (chrony or systemd-timesyncd).";
             notes.subsystem(Subsystem::Clock, |notes| {
                 notes.add(Severity::Warning, found, advice);
@@ -591,7 +591,7 @@ mod tests {
         assert_eq!(texts.len(), 4, "{texts:?}");
         assert_eq!(
             texts[0],
-            "The clock of the node n1 is 9 s behind the other nodes."
+            "The clock of the node n1 is 9 s behind the cluster's time."
         );
         assert_eq!(texts[1], "The node n3 cannot be reached.");
         let advises_replacement =

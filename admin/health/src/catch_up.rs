@@ -23,11 +23,12 @@ pub fn catch_ups(name: &str, node: Option<&NodeStatus>) -> Vec<ReplicaCatchUp> {
     statuses.map(named).collect()
 }
 
-/// Returns a finding if a replica has repeatedly failed to catch up with its leader.
-pub fn failing_catch_up(catch_up: &ReplicaCatchUp) -> Option<Finding> {
+/// Returns a finding if a replica has repeatedly failed to catch up with its leader. A full disk is
+/// reported once, by itself.
+pub fn failing_catch_up(catch_up: &ReplicaCatchUp, is_disk_full: bool) -> Option<Finding> {
     let ReplicaCatchUp { node, failures, .. } = catch_up;
     let error = catch_up.last_error.as_ref()?;
-    (*failures >= FAILURES_MIN).then(|| {
+    (*failures >= FAILURES_MIN && !is_disk_full).then(|| {
         let shard = list_shards(&[ShardId(catch_up.shard)]);
         let found = format!(
             "The replica of {shard} on {node} has failed to catch up {failures} times in a row: {error}."
@@ -46,20 +47,24 @@ mod tests {
 
     #[test]
     fn third_failure_in_a_row_is_a_problem() {
-        let after = |failures| {
-            failing_catch_up(&ReplicaCatchUp {
-                node: "node3".to_owned(),
-                shard: 2,
-                percent: 40,
-                received_bytes: 1,
-                remaining_seconds: None,
-                failures,
-                last_error: Some("the connection broke".to_owned()),
-            })
+        let after = |failures, is_disk_full| {
+            failing_catch_up(
+                &ReplicaCatchUp {
+                    node: "node3".to_owned(),
+                    shard: 2,
+                    percent: 40,
+                    received_bytes: 1,
+                    remaining_seconds: None,
+                    failures,
+                    last_error: Some("the connection broke".to_owned()),
+                },
+                is_disk_full,
+            )
         };
-        assert_eq!(after(2), None);
+        assert_eq!(after(2, false), None);
+        assert_eq!(after(3, true), None);
         assert_eq!(
-            after(3).unwrap().found,
+            after(3, false).unwrap().found,
             "The replica of shard 2 on node3 has failed to catch up 3 times in a row: the connection broke."
         );
     }

@@ -106,7 +106,9 @@ fn erased_mail_remains_in_no_file_on_any_node() {
         });
     }
     // This also moves all messages from the log into the same files.
-    let printed = node.done(&["erase-deleted"]);
+    let (code, printed, said) = node.run(&["erase-deleted"]);
+    assert_eq!(code, 0, "{printed}{said}");
+    assert!(said.contains("waits five minutes"), "{said}");
     assert!(
         printed.starts_with("Deleted mail was erased on n1, n2, n3."),
         "{printed}"

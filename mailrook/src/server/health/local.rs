@@ -137,7 +137,10 @@ impl RunningServer {
         problems.extend(self.unusable_files.read().clone());
         problems.extend(self.quarantine_reminder.read().clone());
         problems.extend(self.local_node().iter().flat_map(link_problems));
-        problems.extend(status.catch_ups.iter().filter_map(failing_catch_up));
+        let is_disk_full = node.as_ref().is_some_and(|node| node.disk_full);
+        for catch_up in &status.catch_ups {
+            problems.extend(failing_catch_up(catch_up, is_disk_full));
+        }
         problems.extend(mailrook_health::unwritten_audit_entries(
             host,
             &self.audit_log,
