@@ -35,9 +35,10 @@ EVERY_OPTION = {
 }
 
 
-def call(path, body=None):
+def call(path, body=None, method=None):
     headers = {"Authorization": f"Bearer {TOKEN}", "Content-Type": "application/json"}
-    request = urllib.request.Request(SERVER + path, body and json.dumps(body).encode(), headers)
+    data = body and json.dumps(body).encode()
+    request = urllib.request.Request(SERVER + path, data, headers, method=method)
     context = ssl.create_default_context(cafile="tls.crt")
     try:
         with urllib.request.urlopen(request, context=context, timeout=60) as response:
@@ -121,6 +122,16 @@ class Chart(unittest.TestCase):
         first = secret_after("install", "one", {})
         self.assertNotEqual(secret_after("install", "two", {}), first)
         self.assertEqual(secret_after("upgrade", "one", {"replicas": 4}), first)
+
+    def test_upgrade_is_refused_while_a_pod_is_down(self):
+        helm("install", "down", {"replicas": 4})
+        path = f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets/down-mailrook/status"
+        call(path, json.loads(call(path)) | {"status": {"replicas": 4, "readyReplicas": 3}}, "PUT")
+        self.assertRaisesRegex(AssertionError, "3 of 4", helm, "upgrade", "down", {"replicas": 4})
+        helm("upgrade", "down", {"replicas": 4, "allowUnreadyUpgrade": True})
+        # Neither a removed node's pod nor a new one has to be ready.
+        helm("upgrade", "down", {"replicas": 3})
+        helm("upgrade", "down", {"replicas": 5})
 
     def test_bad_values_are_named(self):
         for key, value in [("hostname", ""), ("tlsSecret", ""), ("replicas", 2), ("replica", 3)]:

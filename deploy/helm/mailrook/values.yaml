@@ -12,6 +12,9 @@ imagePullSecrets: []
 # At least three. Before you lower it, remove the last node with `mailrook node remove`.
 replicas: 3
 
+# Lets `helm upgrade` run while a pod is not ready, for example to repair it. Mail may be deferred meanwhile.
+allowUnreadyUpgrade: false
+
 # Secret of type kubernetes.io/tls, such as cert-manager's. Either this or acme.acceptTerms is required.
 tlsSecret: ""
 acme:

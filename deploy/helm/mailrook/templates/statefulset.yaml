@@ -2,6 +2,13 @@
 {{- fail "a certificate is needed: set tlsSecret to the name of a TLS Secret, or acme.acceptTerms to true" }}
 {{- end }}
 {{- $name := include "mailrook.name" . }}
+{{- /* With Parallel pod management, an update stops its first pod whatever the state of the others. */}}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $ready := dig "status" "readyReplicas" 0 $running | int }}
+{{- $wanted := min .Values.replicas (dig "spec" "replicas" 0 $running) | int }}
+{{- if and (gt $ready 0) (lt $ready $wanted) (not .Values.allowUnreadyUpgrade) }}
+{{- fail (printf "only %d of %d pods are ready, so restarting one could stop mail: repair the others first, or set allowUnreadyUpgrade=true" $ready $wanted) }}
+{{- end }}
 {{- $domain := printf "%s-nodes.%s.svc.%s" $name .Release.Namespace .Values.clusterDomain }}
 {{- $nodes := list }}
 {{- range until (int .Values.replicas) }}
