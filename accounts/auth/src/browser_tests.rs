@@ -516,3 +516,28 @@ async fn old_session_needs_the_password_for_new_credentials() {
         "the current password is incorrect"
     );
 }
+
+#[tokio::test]
+async fn administrators_password_alone_enrols_no_second_factor() {
+    use mailrook_store_api::{
+        meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject},
+        policies,
+    };
+
+    let cluster = cluster().await;
+    let front = Front::new(&cluster);
+    let user = front.user().await;
+    let role = PolicyChange {
+        key: PolicyKey::of(PolicyKind::ADMIN_ROLE, PolicySubject::Account(user.account)),
+        version_before: None,
+        value: Some(b"{}".to_vec()),
+    };
+    let stored = policies::change(&cluster, vec![role]).await;
+    stored.unwrap().unwrap();
+    let key = front.logins.new_totp_key(&user).unwrap().text;
+    let code = totp::present_code(&totp::parse_key(&key).unwrap(), Timestamp::now());
+    let enrolled = front
+        .logins
+        .turn_on_second_factor(&user, &key, &code, FRESH);
+    assert!(refusal(enrolled.await).contains("mailrook admin second-factor"));
+}

@@ -411,7 +411,7 @@ impl LdapLogins {
     /// Binds and records the result. Returns `None` if LDAP does not respond.
     async fn bind(self: Arc<LdapLogins>, mut bind: NotedBind) -> Option<LdapVerdict> {
         let (mut key, mut hash) = (bind.check.key, bind.hash);
-        let verdict = {
+        let outcome = {
             let password = String::from_utf8_lossy(bind.check.password.as_sent());
             let answer = self.source.authenticate(&bind.check.entry, &password);
             let answer = timeout(BIND_TIMEOUT, answer).await;
@@ -419,9 +419,10 @@ impl LdapLogins {
             let logged = answer.map_err(|error| log_unavailable(&format!("LDAP: {error}")));
             logged.ok()
         };
+        let verdict = outcome.filter(|outcome| *outcome != BindVerdict::TimedOut);
         *self.failed_at.lock() = verdict.is_none().then(Instant::now);
         drop(bind.probe.take());
-        self.stats.lock().count_bind(verdict);
+        self.stats.lock().count_bind(outcome);
         if let Some(verdict) = verdict {
             self.unlisted_users.lock().record(key.account, verdict);
         }
@@ -446,7 +447,7 @@ impl LdapLogins {
             bind.state = PasswordState::read(None, key.version, (self.clock)(), self.settings);
             bind.state.begin_bind(hash, (self.clock)());
         }
-        bind.state.end_bind(verdict, (self.clock)());
+        bind.state.end_bind(outcome, (self.clock)());
         match self.replace(key.account, Some(noted), &bind.state).await {
             Ok(true) => {}
             Ok(false) => tracing::debug!("the stored LDAP passwords changed during a bind"),
@@ -467,6 +468,7 @@ impl LdapLogins {
         }
         Some(match (verdict?, renewed) {
             (_, Some(renewed)) => LdapVerdict::Renewed(renewed.record),
+            (BindVerdict::TimedOut, _) => return None,
             (BindVerdict::Accepted, _) => LdapVerdict::Accepted,
             (BindVerdict::WrongPassword, _) => LdapVerdict::Refused(None),
             (BindVerdict::Refused(reason), _) => LdapVerdict::Refused(Some(reason.to_owned())),

@@ -11,7 +11,10 @@ use std::time::Duration;
 
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, SharedTables, StoreError,
-    meta::{SecondFactor, TotpKey, meta_command, meta_query},
+    meta::{
+        PolicyKind, PolicySelection, PolicySubject, SecondFactor, TotpKey, meta_command, meta_query,
+    },
+    policies,
     shared_state::{Codec, Table},
     table_ids::SECOND_FACTOR_CODES,
 };
@@ -142,9 +145,27 @@ pub(crate) async fn confirm_key(
             "the second factor is already on: turn it off first",
         ));
     }
+    // Otherwise the password alone would open the console.
+    if is_administrator(directory, account).await? {
+        return Err(refused(
+            "administrators cannot turn on their own second factor: ask a site administrator to \
+             run `mailrook admin second-factor`",
+        ));
+    }
     // The time step may already have been used with a key that has since been disabled.
     use_step(tables, account, step).await?;
     Ok(key)
+}
+
+async fn is_administrator(
+    directory: &dyn AccountDirectory,
+    account: AccountId,
+) -> Result<bool, StoreError> {
+    if feature_level(directory).await? < Feature::Administrators.level() {
+        return Ok(false);
+    }
+    let role = PolicySelection::Owned(PolicyKind::ADMIN_ROLE, PolicySubject::Account(account));
+    Ok(!policies::records(directory, role).await?.is_empty())
 }
 
 /// Enables the second factor and returns the recovery codes.

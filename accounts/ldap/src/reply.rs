@@ -111,6 +111,7 @@ pub(crate) fn describe_verdict(verdict: BindVerdict) -> Result<String, String> {
         BindVerdict::Accepted => Ok("the password is accepted".to_owned()),
         BindVerdict::WrongPassword => Err("the password is wrong".to_owned()),
         BindVerdict::Refused(reason) => Err(reason.to_owned()),
+        BindVerdict::TimedOut => Err("the bind timed out".to_owned()),
     }
 }
 

@@ -95,12 +95,17 @@ impl Server {
         };
         // The logins ahead may have found the server dead.
         self.fail_if_down()?;
-        let verdict = within(timeout, self.search_and_bind(id, password)).await;
+        let mut is_binding = false;
+        let verdict = within(timeout, self.search_and_bind(id, password, &mut is_binding)).await;
         match &verdict {
             Err(failure) if failure.kind != FailureKind::Request => self.mark_down(failure),
             _ => {}
         }
-        self.count_check(verdict)
+        match self.count_check(verdict) {
+            // After an error, the next server would get the password and count it too.
+            Err(_) if is_binding => Ok(BindVerdict::TimedOut),
+            verdict => verdict,
+        }
     }
 
     /// Reads all users and groups over a dedicated connection.
@@ -222,7 +227,13 @@ impl Server {
         }
     }
 
-    async fn search_and_bind(&self, id: &EntryId, password: &str) -> Result<BindVerdict, Failure> {
+    /// Checks a password. `is_binding` stays true if this is cancelled during the user's bind.
+    async fn search_and_bind(
+        &self,
+        id: &EntryId,
+        password: &str,
+        is_binding: &mut bool,
+    ) -> Result<BindVerdict, Failure> {
         let (mut pair, found) = self.search(id).await?;
         let verdict = match found {
             Ok(entry) => {
@@ -230,10 +241,12 @@ impl Server {
                     Some(connection) => connection,
                     None => self.connector.open(&self.url).await?,
                 };
+                *is_binding = true;
                 // Never repeated: the server may have counted a wrong password already.
-                let result = connection.bind(&entry.dn, password).await?;
+                let result = connection.bind(&entry.dn, password).await;
+                *is_binding = false;
                 pair.bind = Some(connection);
-                reply::verdict(&result)?
+                reply::verdict(&result?)?
             }
             Err(refusal) => refusal,
         };

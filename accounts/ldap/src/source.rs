@@ -140,6 +140,8 @@ pub enum BindVerdict {
     WrongPassword,
     /// The user may not log in. Holds the reason: disabled, locked, expired, or no longer listed.
     Refused(&'static str),
+    /// The bind was sent and timed out. The server may have counted a wrong password.
+    TimedOut,
 }
 
 impl BindVerdict {

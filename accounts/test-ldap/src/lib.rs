@@ -195,6 +195,7 @@ impl UserSource for MemorySource {
                     BindVerdict::Accepted => Ok("the password is accepted".to_owned()),
                     BindVerdict::WrongPassword => Err("the password is wrong".to_owned()),
                     BindVerdict::Refused(reason) => Err(reason.to_owned()),
+                    BindVerdict::TimedOut => Err("the bind timed out".to_owned()),
                 };
                 steps.push(step("bind as the user", outcome));
             }

@@ -171,7 +171,7 @@ pub struct AdminTokenInfo {
     /// Administrator who created the token, and whose role limits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Address>,
-    /// True if the token is refused because its owner is disabled, has no role or was removed.
+    /// True if the token is refused because its owner is disabled, suspended, has no role or was removed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub suspended: bool,
     /// True if the token is refused for good, because its owner is no longer an administrator.

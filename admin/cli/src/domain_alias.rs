@@ -96,8 +96,7 @@ fn add(alias: Domain, domain: Domain, context: &Context) -> Result<(), CliError>
 pub(super) fn remove(alias: Domain, yes: bool, context: &Context) -> Result<(), CliError> {
     if !yes {
         confirm::confirm(&format!(
-            "Stop accepting mail and logins for {alias}, and permanently delete its DKIM keys? Mail \
-             that Sieve scripts redirect to it will leave the cluster."
+            "Stop accepting mail and logins for {alias}, and permanently delete its DKIM keys?"
         ))?;
     }
     let change = context.send(LifecycleRequest::domain_alias_remove(alias))?;

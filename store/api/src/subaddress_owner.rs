@@ -87,9 +87,11 @@ pub async fn canonical_recipient(
     let canonical = directory.canonical_address(recipient).await?;
     let owner = subaddress_owner(directory, &canonical).await?;
     let known = RecipientDelimiters::default().users(&canonical);
-    Ok(owner
-        .filter(|owner| !known.contains(owner))
-        .unwrap_or(canonical))
+    let owner = owner.filter(|owner| !known.contains(owner));
+    let Address { local, domain } = owner.unwrap_or(canonical);
+    // A rename moves the rules to the new name before it moves the accounts.
+    let domain = directory.canonical_domain(&domain).await?;
+    Ok(Address { local, domain })
 }
 
 /// True if an account or alias has exactly this address.

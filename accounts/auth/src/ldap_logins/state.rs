@@ -2,7 +2,8 @@
 //!
 //! The failure count mirrors Active Directory's, which is reset by a successful bind or by a period
 //! without failures. Binds stop at a limit, so LDAP's own count never exceeds the limit plus one:
-//! the last good password is always sent, and is forgotten when it fails.
+//! the last good password is sent regardless, and is forgotten when it fails. A bind that times out
+//! counts as a failure, because some servers delay their answer to a wrong password.
 
 use std::time::Duration;
 
@@ -36,7 +37,7 @@ pub(super) struct PasswordState {
     pending: Option<Bind>,
     /// Refused passwords, the oldest first.
     refusals: Vec<Refusal>,
-    /// Number of consecutive wrong passwords, not counting the last accepted password.
+    /// Number of consecutive timeouts and wrong passwords, except a wrong last good password.
     failures: u64,
     failed_at: Timestamp,
 }
@@ -107,7 +108,9 @@ impl PasswordState {
         let refused = self.refusals.iter().map(|refusal| refusal.bind);
         let binds = refused.chain(self.pending);
         let ends = binds.map(|bind| bind.at.saturating_add(REFUSAL_KEPT_FOR));
-        ends.chain(good).fold(now, Timestamp::max)
+        let counted = (self.failures > 0)
+            .then(|| self.failed_at.saturating_add(settings.failed_binds_window));
+        ends.chain(good).chain(counted).fold(now, Timestamp::max)
     }
 
     pub(super) fn is_last_good(&self, hash: &SlowHash) -> bool {
@@ -131,7 +134,9 @@ impl PasswordState {
         let mut refusals = self.refusals.iter();
         if let Some(good) = self.last_good.filter(|good| good.hash == *hash) {
             let left = (settings.cache_lifetime).saturating_sub(now.distance(good.at));
-            if !left.is_zero() {
+            // Only a timeout puts the last good password among the refusals. That is an outage.
+            let has_timed_out = refusals.any(|refusal| refusal.bind.hash == *hash);
+            if !left.is_zero() || has_timed_out && has_reached(limit / 2) {
                 return Plan::Accept(left);
             }
         } else if let Some(refusal) = refusals.find(|refusal| refusal.bind.hash == *hash) {
@@ -183,6 +188,15 @@ impl PasswordState {
                     None,
                 )
             }
+            BindVerdict::TimedOut => {
+                self.failures += 1;
+                self.failed_at = at;
+                if !self.is_last_good(&hash) {
+                    self.refusals.extend(earlier);
+                    return;
+                }
+                (0, Some("the bind timed out".to_owned()))
+            }
             BindVerdict::Refused(reason) => {
                 self.last_good = None;
                 (0, Some(reason.to_owned()))
@@ -212,6 +226,28 @@ mod tests {
         }
         let golden: [&[u8]; 5] = [&[0, 3, 1], &[7; 32], &[4, 0, 1], &[8; 32], &[4, 0, 0, 1, 4]];
         assert_eq!(STATES.encode(&state), golden.concat());
+    }
+
+    #[test]
+    fn timed_out_binds_stop_at_the_limit_until_the_window_has_passed() {
+        let (settings, start) = (LdapLoginSettings::default(), Timestamp(0));
+        let now = start.saturating_add(settings.cache_lifetime);
+        let (good, other) = ([7; 32], [8; 32]);
+        let mut state = PasswordState::read(None, 1, start, settings);
+        state.begin_bind(good, start);
+        state.end_bind(Some(BindVerdict::Accepted), start);
+        for hash in [good, good, other, other] {
+            assert!(matches!(state.plan(&hash, true, now, settings), Plan::Bind));
+            state.begin_bind(hash, now);
+            state.end_bind(Some(BindVerdict::TimedOut), now);
+        }
+        let plans = |at: Timestamp| {
+            let state = PasswordState::read(Some(state.clone()), 1, at, settings);
+            [good, other].map(|hash| state.plan(&hash, true, at, settings))
+        };
+        assert!(matches!(plans(now), [Plan::Accept(_), Plan::Limit]));
+        let later = now.saturating_add(settings.failed_binds_window);
+        assert!(matches!(plans(later), [Plan::Bind, Plan::Bind]));
     }
 
     #[test]

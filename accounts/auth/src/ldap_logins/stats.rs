@@ -63,7 +63,7 @@ impl LdapLoginStats {
             Some(BindVerdict::Accepted) => 0,
             Some(BindVerdict::WrongPassword) => 1,
             Some(BindVerdict::Refused(_)) => 2,
-            None => 3,
+            Some(BindVerdict::TimedOut) | None => 3,
         };
         self.binds[index] += 1;
     }

@@ -180,6 +180,19 @@ async fn a_hanging_server_is_asked_by_one_login_only() {
 }
 
 #[tokio::test]
+async fn timed_out_bind_is_not_repeated_on_the_next_server() {
+    let slow = FakeServer::start(|request| match request.is_user_bind() {
+        true => Reply::Hang,
+        false => normal(request),
+    });
+    let (slow, next) = (slow.await, FakeServer::start(normal).await);
+    let (client, _folder) = client(&[&slow.url, &next.url], "openldap", "timeout = '4s'");
+    assert_eq!(log_in(&client, "wrong").await, Ok(BindVerdict::TimedOut));
+    assert_eq!(next.user_binds(), 0);
+    assert_eq!(log_in(&client, "right").await, ACCEPTED);
+}
+
+#[tokio::test]
 async fn a_busy_server_defers_logins_until_it_recovers() {
     let busy = Arc::new(AtomicBool::new(true));
     let is_busy = Arc::clone(&busy);

@@ -129,7 +129,7 @@ fn list_text(reply: &AdministratorReply) -> String {
             (Some(owner), true) if info.owner_has_no_role => {
                 format!("{owner} (no role: the token is refused)")
             }
-            (Some(owner), true) => format!("{owner} (disabled: the token is refused)"),
+            (Some(owner), true) => format!("{owner} (suspended or disabled: the token is refused)"),
             (Some(owner), false) => owner.to_string(),
             (None, true) => "(removed: the token is refused)".to_owned(),
             (None, false) => "-".to_owned(),

@@ -105,6 +105,7 @@ impl RequestHandler {
             scoped.check(target, permission.is_change()).await?;
         }
         Box::pin(scoped.check_site_controls(&request)).await?;
+        Box::pin(scoped.check_site_disable(&request)).await?;
         Box::pin(scoped.check_routes(&request)).await?;
         let result = match request {
             AdminRequest::AccountLockout { address, password } => {

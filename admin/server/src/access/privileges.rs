@@ -70,6 +70,23 @@ impl ScopedHandler<'_> {
         Ok(self.holders().await?.get(address).copied())
     }
 
+    /// Returns the privilege of the account that was renamed from this address, where it may still
+    /// get mail such as password resets.
+    pub(super) async fn former_privilege(
+        &self,
+        address: &Address,
+    ) -> Result<Option<Privilege>, AdminError> {
+        let holds = self.handler.address_holds();
+        let Some(id) = holds.former_account(address).await? else {
+            return Ok(None);
+        };
+        let Some(record) = self.handler.directory.account_by_id(id).await? else {
+            return Ok(None);
+        };
+        let privilege = self.privilege_of(&record.address.to_lowercase()).await?;
+        Ok(privilege.filter(|of| of.is_essential()))
+    }
+
     /// Lists the holders whose mail is beyond the scope wherever they pass it on. That leaves out
     /// administrators of other domains, who could otherwise make any account unmanageable.
     pub(super) async fn holders(&self) -> Result<&Holders, AdminError> {

@@ -3,14 +3,17 @@
 
 use std::collections::BTreeSet;
 
-use mailrook_admin_api::{AdminReply, AdminRequest, LifecycleRequest, LimitSetting, Permission};
+use mailrook_admin_api::{
+    AdminReply, AdminRequest, DelegationRequest, LifecycleRequest, LimitSetting, Permission,
+    ScriptOwner,
+};
 use mailrook_rules::{MailboxPattern, Rule};
 use mailrook_sender::HoldRecord;
 use mailrook_smtp_server::Journal;
 use mailrook_store_api::{
     disablement::{DisabledBy, Disablement},
     domain_controls::{domain_limits, is_suspended},
-    meta::PolicySubject,
+    meta::{AccountRecord, PolicyKind, PolicySelection, PolicySubject},
     policies,
     quota::{QuotaDefaults, UNLIMITED},
 };
@@ -43,11 +46,8 @@ impl ScopedHandler<'_> {
         };
         let (hold, _) = HoldRecord::fetch(directory, record.id).await?;
         let mut is_controlled = hold.hold.is_some_and(|hold| hold.domain.is_none())
-            || self.has_journal(PolicySubject::Account(record.id)).await?;
-        if !record.enabled {
-            let state = Disablement::fetch(directory, record.id).await?;
-            is_controlled |= state.is_some_and(|state| state.value.by == DisabledBy::Site);
-        }
+            || self.has_journal(PolicySubject::Account(record.id)).await?
+            || self.is_disabled_by_site(&record).await?;
         // A domain rename moves the journals to the new name before it moves the accounts.
         let domain = directory.canonical_domain(&canonical.domain).await?;
         if to.is_some_and(|to| to.domain != domain) {
@@ -62,6 +62,23 @@ impl ScopedHandler<'_> {
             true => Err(denial(Permission::Site, &format!("{verb} {address}"))),
             false => Ok(()),
         }
+    }
+
+    /// Refuses new access to an account that the site has disabled, unless it is a team mailbox.
+    pub(super) async fn check_site_disable(&self, request: &AdminRequest) -> CheckResult {
+        let Some(address) = opened_account(request) else {
+            return Ok(());
+        };
+        let directory = &*self.handler.directory;
+        let canonical = directory.canonical_address(address).await?;
+        if let Some(record) = directory.account_by_address(&canonical).await?
+            && self.is_disabled_by_site(&record).await?
+            && !self.is_team_mailbox(&record).await?
+        {
+            let action = format!("changing access to the disabled account {address}");
+            return Err(denial(Permission::Site, &action));
+        }
+        Ok(())
     }
 
     /// Refuses a quota limit above both the domain's ceiling and the account's current limit.
@@ -140,9 +157,59 @@ impl ScopedHandler<'_> {
         Ok(names.iter().flat_map(MailboxPattern::matching).collect())
     }
 
+    async fn is_disabled_by_site(&self, record: &AccountRecord) -> Result<bool, AdminError> {
+        let handler = self.handler;
+        if record.enabled || !handler.mailstore.has_feature(Feature::Disablement).await? {
+            return Ok(false);
+        }
+        let state = handler.disablement(record).await?;
+        Ok(state.unwrap_or(Disablement::UNRECORDED).by == DisabledBy::Site)
+    }
+
+    /// True if a disabled account has no password, and others may both open it and send as it.
+    async fn is_team_mailbox(&self, record: &AccountRecord) -> Result<bool, AdminError> {
+        let directory = &*self.handler.directory;
+        for kind in [PolicyKind::ACCOUNT_SHARE, PolicyKind::SEND_AS] {
+            let grants = PolicySelection::Owned(kind, PolicySubject::Account(record.id));
+            if policies::records(directory, grants).await?.is_empty() {
+                return Ok(false);
+            }
+        }
+        Ok(record.credentials.is_empty())
+    }
+
     async fn has_journal(&self, owner: PolicySubject) -> Result<bool, AdminError> {
         let journals = policies::list::<Journal>(&*self.handler.directory, Some(owner)).await?;
         Ok(!journals.is_empty())
+    }
+}
+
+/// Returns the account whose mail or address a request makes available without a login.
+fn opened_account(request: &AdminRequest) -> Option<&Address> {
+    match request {
+        AdminRequest::ForwardSet {
+            address, targets, ..
+        } if !targets.is_empty() => Some(address),
+        AdminRequest::MailboxShare { owner, rights, .. } if !rights.is_empty() => Some(owner),
+        AdminRequest::SievePut {
+            owner: ScriptOwner::Account(address),
+            ..
+        }
+        | AdminRequest::SieveActivate {
+            address,
+            name: Some(_),
+        }
+        | AdminRequest::Delegation(
+            DelegationRequest::SendAsAdd { address, .. }
+            | DelegationRequest::Share { owner: address, .. }
+            | DelegationRequest::TeamAdd { address, .. },
+        ) => Some(address),
+        // Without its passwords, the account could pass for a team mailbox.
+        AdminRequest::PasswordRemove { address, .. } => Some(address),
+        AdminRequest::Lifecycle(LifecycleRequest::AccountOffboard(request)) => {
+            Some(&request.address)
+        }
+        _ => None,
     }
 }
 

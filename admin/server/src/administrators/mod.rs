@@ -60,8 +60,8 @@ pub(crate) async fn administrator_grants(
 /// Explains how an administrator gets a second factor.
 pub(crate) fn missing_second_factor(address: &Address) -> String {
     format!(
-        "{address} needs a second factor to sign in with a password: turn it on in the webmail's \
-         settings, or have a site administrator run `mailrook admin second-factor {address}`"
+        "{address} needs a second factor to sign in with a password: have a site administrator \
+         run `mailrook admin second-factor {address}`"
     )
 }
 

@@ -10,6 +10,7 @@ use mailrook_admin_api::{
 };
 use mailrook_store_api::{
     AccountDirectory, StoreError,
+    domain_controls::is_suspended,
     meta::{PolicyKey, PolicyKind, PolicySubject},
 };
 use mailrook_types::{AccountId, Feature, Timestamp};
@@ -74,6 +75,9 @@ impl Token {
         info.original_grant = (info.grant != grant).then_some(grant);
         let record = directory.account_by_id(owner).await?;
         info.suspended = info.owner_has_no_role || record.as_ref().is_none_or(|of| !of.enabled);
+        if let Some(record) = &record {
+            info.suspended |= is_suspended(directory, &record.address.domain).await?;
+        }
         info.owner = record.map(|of| of.address);
         Ok(info)
     }

@@ -58,6 +58,9 @@ struct Owner {
     others: BTreeSet<String>,
     /// True if the address may be taken from its present owner.
     is_released: bool,
+    /// Last account whose main address this was.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    named_account: Option<AccountId>,
 }
 
 impl Policy for Owner {
@@ -107,6 +110,18 @@ impl AddressHolds {
             changes.push(policies::put(primary.key, &released));
         }
         self.store(changes).await
+    }
+
+    /// Returns the last account that gave up this main address, unless the address was released.
+    pub(crate) async fn former_account(
+        &self,
+        address: &Address,
+    ) -> Result<Option<AccountId>, StoreError> {
+        if !self.mailstore.has_feature(Feature::Policies).await? {
+            return Ok(None);
+        }
+        let former = self.former_owner(address).await?;
+        Ok(former.and_then(|owner| owner.named_account))
     }
 
     async fn find_holds(
@@ -180,7 +195,12 @@ impl AddressHolds {
             return Ok(None);
         }
         let all = self.recipients(std::slice::from_ref(address)).await?;
+        let named_account = match self.directory.account_by_address(address).await? {
+            Some(record) => Some(record.id),
+            None => self.former_account(address).await?,
+        };
         let owner = Owner {
+            named_account,
             accounts: all.accounts.into_iter().take(RECIPIENTS_MAX).collect(),
             others: all.others.into_iter().take(RECIPIENTS_MAX).collect(),
             is_released: false,
@@ -224,7 +244,7 @@ impl AddressHolds {
         Ok(Owner {
             accounts: ids,
             others: others.iter().map(digest).collect(),
-            is_released: false,
+            ..Owner::default()
         })
     }
 

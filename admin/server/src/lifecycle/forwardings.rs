@@ -20,6 +20,9 @@ use crate::{
 /// Timeout for reading one account's forwarding: longer than a failover.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Maximum number of redirects that a refusal lists.
+const LISTED_REDIRECTS_MAX: usize = 50;
+
 /// Addresses to which an account sends its mail on.
 #[derive(Default)]
 pub(super) struct Onward {
@@ -113,6 +116,7 @@ impl Forwardings {
 impl RequestHandler {
     /// Moves the forwarding targets in an alias domain to its primary domain. After the removal of
     /// the alias domain, that mail would leave the cluster. Returns notes for the administrator.
+    /// Scripts are not rewritten, so a redirect into the domain is a reason to refuse.
     pub(crate) async fn retarget_forwardings(
         &self,
         alias: &Domain,
@@ -128,9 +132,20 @@ impl RequestHandler {
                 "{alias} was not removed: {failure}"
             )));
         }
+        let mut redirects = self.shared_redirects_into(alias).await?;
+        for (record, onward) in &search.found {
+            redirects.extend(onward.describe_redirects(&record.address, &is_in_alias));
+        }
+        if !redirects.is_empty() {
+            redirects.truncate(LISTED_REDIRECTS_MAX);
+            return Err(AdminError::Refused(format!(
+                "{alias} was not removed, because redirected mail would leave the cluster; first \
+                 change the scripts to use {primary}:\n{}",
+                redirects.join("\n")
+            )));
+        }
         let mut notes = Vec::new();
         for (record, onward) in search.found {
-            notes.extend(onward.describe_redirects(&record.address, &is_in_alias));
             let mut forwarding = Forwarding {
                 targets: onward.forwarding.targets,
                 keep_copy: onward.forwarding.keep_copy,
@@ -159,6 +174,19 @@ impl RequestHandler {
             }
         }
         Ok(notes)
+    }
+
+    /// Describes the redirects into a domain in the scripts of the site and of all domains.
+    async fn shared_redirects_into(&self, domain: &Domain) -> Result<Vec<String>, AdminError> {
+        let (holds, mut found) = (self.address_holds(), Vec::new());
+        for (owner, script) in holds.shared_script_owners().await? {
+            for target in self.sieve.shared_redirects(owner.as_ref()).await? {
+                if target.domain == *domain {
+                    found.push(format!("{script} redirects to {target}"));
+                }
+            }
+        }
+        Ok(found)
     }
 
     /// Refuses a forwarding target that is an alias to which the account may not send mail.

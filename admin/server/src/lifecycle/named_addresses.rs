@@ -194,7 +194,9 @@ impl AddressHolds {
     }
 
     /// Lists the site and its primary domains, each with a description of its scripts.
-    async fn shared_script_owners(&self) -> Result<Vec<(Option<Domain>, String)>, StoreError> {
+    pub(super) async fn shared_script_owners(
+        &self,
+    ) -> Result<Vec<(Option<Domain>, String)>, StoreError> {
         let directory = &*self.directory;
         let mut all = vec![(None, "a Sieve script of the site".to_owned())];
         for record in directory.list(meta_list::domains()).all().await? {

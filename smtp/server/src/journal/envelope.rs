@@ -103,9 +103,11 @@ impl JournalEnvelope {
         message: &[u8],
     ) -> Result<Vec<PolicySubject>, StoreError> {
         let mut subjects = Vec::new();
+        let mut domains = DomainSubjects::default();
+        let directory = &*context.shared.dependencies.directory;
         if let Some(user) = context.logged_in() {
             subjects.push(PolicySubject::Account(user.record.id));
-            subjects.push(PolicySubject::Domain(user.record.address.domain.clone()));
+            subjects.push(domains.of(directory, &user.record.address.domain).await?);
         }
         if context.user.is_none() {
             return Ok(subjects);
@@ -114,14 +116,13 @@ impl JournalEnvelope {
         if let ReversePath::Address(sender) = &self.sender {
             senders.insert(sender.to_lowercase());
         }
-        let directory = &*context.shared.dependencies.directory;
         for sender in &senders {
             let sender = directory.canonical_address(sender).await?;
             if let Some((account, domain)) = owner(directory, &sender).await? {
                 subjects.push(PolicySubject::Account(account));
-                subjects.push(PolicySubject::Domain(domain));
+                subjects.push(domains.of(directory, &domain).await?);
             }
-            subjects.push(PolicySubject::Domain(sender.domain));
+            subjects.push(domains.of(directory, &sender.domain).await?);
         }
         Ok(subjects)
     }
@@ -132,26 +133,40 @@ impl JournalEnvelope {
         &self,
         directory: &dyn AccountDirectory,
     ) -> Result<Vec<Vec<PolicySubject>>, StoreError> {
-        let mut canonical: HashMap<&Domain, Domain> = HashMap::new();
+        let mut domains = DomainSubjects::default();
         let mut all = Vec::with_capacity(self.recipients.len());
         for recipient in &self.recipients {
             let mut subjects = Vec::new();
             if recipient.kind != RecipientKind::Relayed {
-                let named = &recipient.named.domain;
-                let domain = match canonical.get(named) {
-                    Some(known) => known.clone(),
-                    None => directory.canonical_domain(named).await?,
-                };
-                canonical.insert(named, domain.clone());
-                subjects.push(PolicySubject::Domain(domain));
+                subjects.push(domains.of(directory, &recipient.named.domain).await?);
             }
             if let RecipientKind::Local(account) = recipient.kind {
-                subjects.push(PolicySubject::Domain(recipient.address.domain.clone()));
+                subjects.push(domains.of(directory, &recipient.address.domain).await?);
                 subjects.extend(account.map(PolicySubject::Account));
             }
             all.push(subjects);
         }
         Ok(all)
+    }
+}
+
+/// Cache of the primary domains, which own the journals. During a rename, even an account's own
+/// address can be in an alias domain.
+#[derive(Default)]
+struct DomainSubjects(HashMap<Domain, Domain>);
+
+impl DomainSubjects {
+    async fn of(
+        &mut self,
+        directory: &dyn AccountDirectory,
+        name: &Domain,
+    ) -> Result<PolicySubject, StoreError> {
+        if let Some(known) = self.0.get(name) {
+            return Ok(PolicySubject::Domain(known.clone()));
+        }
+        let primary = directory.canonical_domain(name).await?;
+        self.0.insert(name.clone(), primary.clone());
+        Ok(PolicySubject::Domain(primary))
     }
 }
 

@@ -11,7 +11,7 @@ use mailrook_smtp_proto::SmtpServiceKind::{self, Lmtp, Mx};
 use mailrook_store_api::{
     AccountDirectory, MailQueue,
     delegation::{SendAs, grant_key},
-    meta::{MetaCommand, NewAccount, PolicyKind, PolicySubject},
+    meta::{MetaCommand, NewAccount, PolicyKind, PolicySubject, RENAME_STEP_RECORDS},
     policies,
     shard::{DeduplicationKey, DeliveryJobInfo, QueuedMessageOrigin},
 };
@@ -152,6 +152,34 @@ async fn a_journal_sees_only_the_recipients_in_its_scope() {
             "user@archive.test: Recipient: user1@example.test, Expanded: both@example.test",
         ]
     );
+}
+
+#[tokio::test]
+async fn a_domains_journal_covers_a_sender_that_its_rename_has_not_moved() {
+    let rig = Rig::open().await;
+    add_journal(&rig, domain("example.test"), ARCHIVE).await;
+    // These fill the first step, which leaves the sender under the old name.
+    for number in 0..RENAME_STEP_RECORDS {
+        let add = MetaCommand::AddAccount(NewAccount {
+            address: address(&format!("a{number}@example.test")),
+            credential: None,
+            quota_storage_bytes: None,
+            quota_messages: None,
+        });
+        rig.twin.command(add).await.unwrap();
+    }
+    let [from, to] = ["example.test", "new.test"].map(|name| Domain::parse(name).unwrap());
+    let step = rig.twin.command(MetaCommand::RenameDomain { from, to });
+    step.await.unwrap();
+    let mut client = user(&rig).await;
+    send(
+        &mut client,
+        &["c@one.test"],
+        "From: user1@example.test\r\nC:\ntext",
+    )
+    .await;
+    client.talk("S: 250").await;
+    assert_eq!(reports(&rig).await.len(), 1);
 }
 
 #[tokio::test]

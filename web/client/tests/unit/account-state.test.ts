@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { forwardingState, loginBars } from "../../src/console/pages/accounts/account-state.ts";
+import { forwardingState, loginBars, maySwitchLogin } from "../../src/console/pages/accounts/account-state.ts";
 
 test("login state names the disabling authority and a suspended domain", () => {
   assert.deepEqual(loginBars({ enabled: true }), []);
@@ -12,4 +12,10 @@ test("forwarding state includes its suspension", () => {
   const forwarding = { targets: ["cat@home.test"], keep_copy: false };
   assert.equal(forwardingState({ forwarding, forwarding_problems: [] }), "cat@home.test");
   assert.equal(forwardingState({ forwarding, forwarding_problems: ["suspended"] }), "cat@home.test (suspended)");
+});
+
+test("only a site-wide role may enable an account that the site disabled", () => {
+  assert.equal(maySwitchLogin({ disabled_by: "site" }, ["a.test"]), false);
+  assert.equal(maySwitchLogin({ disabled_by: "site" }, null), true);
+  assert.equal(maySwitchLogin({ disabled_by: "domain" }, ["a.test"]), true);
 });

@@ -339,6 +339,37 @@ async fn account_under_a_control_of_the_site_is_neither_removed_nor_renamed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn account_that_the_site_disabled_is_not_opened_to_others() {
+    let caller = Caller::new(&own(Role::Domain)).await;
+    let (user, peer) = ("user@own.test", "peer@own.test");
+    let disable = json!({"address": user, "enabled": false});
+    caller.site.run("account-enable", disable).await;
+    #[rustfmt::skip]
+    let requests = [
+        ("forward-set", json!({"address": "user@alias.own.test", "targets": [peer]})),
+        ("mailbox-share", json!({"owner": user, "mailbox": "INBOX", "with": peer, "rights": "lr"})),
+        ("sieve-put", json!({"owner": user, "name": "x", "script": ""})),
+        ("sieve-activate", json!({"address": user, "name": "x"})),
+        ("delegation/share", json!({"owner": user, "grantee": peer})),
+        ("delegation/send-as-add", json!({"address": user, "grantee": peer})),
+        ("delegation/team-add", json!({"address": user, "members": [peer]})),
+        ("password-remove", json!({"address": user, "name": "main"})),
+        ("lifecycle/account-offboard", json!({"address": user, "hand_over_to": peer})),
+    ];
+    for (id, body) in requests {
+        caller.assert_denied(id, body, "the disabled account").await;
+    }
+    let share = json!({"owner": user, "grantee": peer});
+    caller.get("delegation/unshare", share).await;
+
+    let team = |member: &str| json!({"address": "team@own.test", "members": [member]});
+    caller.site.run("delegation/team-add", team(peer)).await;
+    caller
+        .get("delegation/team-add", team("list@own.test"))
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn import_by_the_site_takes_over_a_disable_of_the_domain() {
     let caller = Caller::new(&own(Role::Domain)).await;
     let enable = |enabled: bool| json!({"address": "peer@own.test", "enabled": enabled});
@@ -396,12 +427,15 @@ async fn account_cannot_leave_a_journaled_or_suspended_domain() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn account_cannot_leave_a_journaled_domain_during_its_rename() {
+async fn unmoved_account_stays_under_its_domains_journal_and_rules_during_a_rename() {
     use mailrook_store_api::meta::{MetaCommand, NewAccount, RENAME_STEP_RECORDS};
 
     let caller = Caller::new(&grant(Role::Domain, Some(&["own.test", "other.test"]))).await;
     let journal = json!({"to": "a@remote.test", "domain": "own.test"});
     caller.site.run("journal/add", journal).await;
+    let conditions = json!({"sender": "spam.test"});
+    let rule = json!({"scope": own_domain(), "conditions": conditions, "action": "reject"});
+    caller.site.run("rule/add", json!({"rule": rule})).await;
     let directory = &caller.site.handler.directory;
     // These fill the first step, which leaves `peer` under the old name.
     for number in 0..RENAME_STEP_RECORDS {
@@ -419,6 +453,11 @@ async fn account_cannot_leave_a_journaled_domain_during_its_rename() {
     let away = json!({"from": "peer@own.test", "to": "new@other.test"});
     let denied = caller.assert_denied("account-rename", away, "renaming peer@own.test");
     denied.await;
+    for recipient in ["peer@own.test", "peer@new.test"] {
+        let test = json!({"message": {"sender": "eve@spam.test", "recipient": recipient}});
+        let tested = caller.site.run("rule/test", test).await;
+        assert_eq!(tested["rule_reply"]["destinations"][0]["action"], "reject");
+    }
 }
 
 #[tokio::test(start_paused = true)]

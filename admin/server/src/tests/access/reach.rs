@@ -352,3 +352,45 @@ async fn domain_pattern_keeps_other_customers_from_an_alias() {
         assert_eq!(reply["rule_reply"]["alias_refusal"].is_null(), is_permitted);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn former_address_of_an_administrator_is_protected_until_the_site_releases_it() {
+    let caller = Caller::new(&own(Role::Domain)).await;
+    let old = "admin@own.test";
+    let rename = json!({"from": old, "to": "chief@own.test", "keep_old_address": true});
+    let alias = json!({"address": old, "targets": [PEER]});
+    for (id, body) in [
+        ("lifecycle/account-rename", rename),
+        ("alias-remove", json!({"address": old, "targets": []})),
+    ] {
+        caller.site.run(id, body).await;
+        let denied = caller.assert_denied("alias-add", alias.clone(), "former address");
+        denied.await;
+    }
+    let release = json!({"address": old});
+    caller.site.run("lifecycle/address-release", release).await;
+    caller.get("alias-add", alias).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn alias_domain_is_not_removed_while_scripts_redirect_into_it() {
+    let site = Box::pin(Site::new()).await;
+    let target = "peer@alias.own.test";
+    let mut shared = redirect("other.test", target);
+    shared["name"] = json!("before");
+    site.run("sieve-put", shared).await;
+    site.run("sieve-put", redirect(USER, target)).await;
+    site.run("sieve-activate", json!({"address": USER, "name": "on"}))
+        .await;
+    for (id, field) in [
+        ("lifecycle/domain-alias-remove", "alias"),
+        ("domain-remove", "domain"),
+    ] {
+        let removal = site.try_run(id, json!({field: "alias.own.test"})).await;
+        let refusal = removal.unwrap_err().to_string();
+        for owner in [USER, "other.test"] {
+            let cause = format!("of {owner} redirects to {target}");
+            assert!(refusal.contains(&cause), "{refusal}");
+        }
+    }
+}

@@ -155,3 +155,13 @@ async fn tokens_that_outlasted_a_role_are_refused_and_never_revived() {
     assert_eq!(reply["revoked_tokens"], json!(["one", "two"]));
     assert_refused(&node, &tokens).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn tokens_are_refused_while_their_owners_domain_is_suspended() {
+    let (node, tokens) = node_with_tokens().await;
+    let domain = json!({"domain": "a.test"});
+    node.root("hosting/suspend", domain.clone()).await;
+    assert_refused(&node, &tokens).await;
+    node.root("hosting/resume", domain).await;
+    assert_eq!(node.get("/v1/session", &tokens[0]).await.status, 200);
+}

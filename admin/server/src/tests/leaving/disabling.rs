@@ -124,6 +124,8 @@ async fn disable_below_the_level_is_reported_and_not_changed() {
     assert_eq!(site.exits(1).await, USERS_EXITS);
     let found = "ann@a.test is disabled, but still forwards its mail to forwarding@far.test.";
     assert_eq!(site.reported().await, [found]);
+    let remove = json!({"command": "account-remove", "address": ANN});
+    assert!(site.run_as(&role, remove).await.is_err());
     assert!(site.run_as(&role, set_enabled(true)).await.is_err());
 
     site.run_as(&role, set_enabled(false)).await.unwrap();

@@ -16,3 +16,8 @@ export function forwardingState(sieve: Pick<AccountSieveInfo, "forwarding" | "fo
   const targets = sieve.forwarding.targets.join(", ") || "off";
   return sieve.forwarding_problems?.length ? `${targets} (${sieve.forwarding_problems.join("; ")})` : targets;
 }
+
+/** False if the site has disabled the account, and the role is limited to `domains`. */
+export function maySwitchLogin(account: Pick<AccountInfo, "disabled_by">, domains?: string[] | null): boolean {
+  return account.disabled_by !== "site" || !domains;
+}

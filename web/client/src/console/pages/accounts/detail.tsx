@@ -13,6 +13,7 @@ import {
   Loaded,
   PageHeader,
   plural,
+  session,
   Table,
   Tabs,
   useLoad,
@@ -21,7 +22,7 @@ import {
 import { ConnectionsCard } from "../connections.tsx";
 import { badgeColumn, timeColumn } from "../parts/columns.tsx";
 import { AccountSending } from "../policies/sending.tsx";
-import { forwardingState, loginBars } from "./account-state.ts";
+import { forwardingState, loginBars, maySwitchLogin } from "./account-state.ts";
 import { changeName, offboardAccount, removeAccount, renameAccount, setLoginEnabled } from "./lifecycle.tsx";
 import { MailHandling, vacationState } from "./mail-handling.tsx";
 import { StorageCard } from "./quota.tsx";
@@ -88,11 +89,13 @@ function Summary({ account, sieve }: { account: AccountInfo; sieve?: AccountSiev
       actions={
         <>
           <ActionButton label="Change name" needs="account-name" action={() => changeName(account)} />
-          <ActionButton
-            label={enabled ? "Disable login" : "Enable login"}
-            needs="account-enable"
-            action={() => setLoginEnabled(user, !enabled)}
-          />
+          {maySwitchLogin(account, session.value?.grant.domains) && (
+            <ActionButton
+              label={enabled ? "Disable login" : "Enable login"}
+              needs="account-enable"
+              action={() => setLoginEnabled(user, !enabled)}
+            />
+          )}
         </>
       }
     >

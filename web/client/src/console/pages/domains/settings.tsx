@@ -184,7 +184,7 @@ function removeAliasDomain(alias: string): Action {
     title: "Remove alias domain",
     plan: () =>
       plan({
-        effect: `Stops accepting mail and logins for ${alias}, and permanently deletes its DKIM keys. Mail that Sieve scripts redirect to it will leave the cluster.`,
+        effect: `Stops accepting mail and logins for ${alias}, and permanently deletes its DKIM keys.`,
         command: ["domain", "alias", "remove", alias],
         run: () => call("lifecycle/domain-alias-remove", { alias }),
         result: (reply) => (
