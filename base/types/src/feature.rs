@@ -143,6 +143,7 @@ features! {
     BodyRanges = 15, "reading a range of a body from another node";
     JoinTokenRevocation = 15, "revoking join tokens in a CA rotation";
     WordLookups = 15, "searching the word index of another node";
+    ScheduledMailbox = 15, "a mailbox for scheduled mail";
 }
 
 impl Feature {

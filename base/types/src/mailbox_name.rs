@@ -139,10 +139,12 @@ pub enum SpecialUse {
     Sent,
     /// `\Trash`
     Trash,
+    /// `\Scheduled`. Only JMAP assigns it: imported or restored mail is not waiting to be sent.
+    Scheduled,
 }
 
 impl SpecialUse {
-    /// All uses with their attributes on the wire.
+    /// The uses of RFC 6154 with their attributes on the wire.
     pub const ALL: [(SpecialUse, &'static str); 5] = [
         (SpecialUse::Archive, "\\Archive"),
         (SpecialUse::Drafts, "\\Drafts"),
@@ -160,6 +162,14 @@ impl SpecialUse {
             .map(|(special_use, _)| *special_use)
     }
 
+    /// Feature that the cluster must have before a mailbox gets this use.
+    pub fn required_feature(special_use: Option<SpecialUse>) -> crate::Feature {
+        match special_use {
+            Some(SpecialUse::Scheduled) => crate::Feature::ScheduledMailbox,
+            _ => crate::Feature::Base,
+        }
+    }
+
     /// Attribute on the wire.
     pub fn attribute(self) -> &'static str {
         match self {
@@ -168,6 +178,7 @@ impl SpecialUse {
             SpecialUse::Junk => "\\Junk",
             SpecialUse::Sent => "\\Sent",
             SpecialUse::Trash => "\\Trash",
+            SpecialUse::Scheduled => "\\Scheduled",
         }
     }
 }

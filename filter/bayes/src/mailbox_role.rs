@@ -44,7 +44,9 @@ fn role(name: &MailboxName, declared: &HashMap<MailboxName, SpecialUse>) -> Mail
             Some(SpecialUse::Junk) if is_main && level == *name => return MailboxRole::Junk,
             Some(SpecialUse::Junk) => return MailboxRole::NearJunk,
             Some(SpecialUse::Trash) => return MailboxRole::Trash,
-            Some(SpecialUse::Sent | SpecialUse::Drafts) => return MailboxRole::Outgoing,
+            Some(SpecialUse::Sent | SpecialUse::Drafts | SpecialUse::Scheduled) => {
+                return MailboxRole::Outgoing;
+            }
             Some(SpecialUse::Archive) | None => {}
         }
     }

@@ -22,7 +22,7 @@ use mailrook_types::{Feature, ShardId, Timestamp, millis};
 use tokio::time::sleep;
 use tracing::info;
 
-use super::RunningServer;
+use super::{RunningServer, scheduled_mail::ScheduledMailboxes};
 
 /// Interval between checks for unfinished work. A check costs one read of the directory.
 const EVERY: Duration = Duration::from_secs(60);
@@ -76,6 +76,12 @@ pub(super) fn start(
         undo_schedule(running, client),
         client.clone(),
         |client| Box::pin(complete_interrupted_undos(client, client)),
+    );
+    jobs.spawn_periodic(
+        "scheduled-mail",
+        on_leader(UNDO_CHECK_INTERVAL),
+        ScheduledMailboxes(client.clone()),
+        |mailboxes| Box::pin(mailboxes.sweep()),
     );
     jobs.spawn_periodic(
         "rule-expiry",

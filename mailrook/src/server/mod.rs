@@ -37,6 +37,7 @@ mod reports;
 mod rolling_update;
 mod rspamd_training;
 mod running_server;
+mod scheduled_mail;
 mod search_dump;
 mod services;
 mod settings;

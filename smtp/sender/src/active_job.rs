@@ -197,7 +197,7 @@ impl ActiveJob {
 
     /// Hands a held job back to the queue. This is done by storing a job result, because releasing
     /// the claim would wait for the claim's other jobs, and held mail must not occupy its
-    /// destination's job slots. `hold` is `None` if the account has been released meanwhile.
+    /// destination's job slots. `hold` is `None` unless a sending hold stops the job.
     pub(crate) fn finish_held(mut self, shared: &RunnerState, hold: Option<&JobHold>) {
         let job = &self.attempt.job;
         if let Some(hold) = hold {

@@ -63,7 +63,9 @@ impl Admission {
         })
     }
 
-    async fn admit(&self, jobs: Vec<ActiveJob>) {
+    async fn admit(&self, mut jobs: Vec<ActiveJob>) {
+        // The check of scheduled mail reads other shards, whose outage must not defer the rest.
+        jobs.sort_by_key(|job| job.attempt.job.envelope.custody.is_scheduled);
         let mut held: BTreeMap<AccountId, Vec<ActiveJob>> = BTreeMap::new();
         let mut suspended = Vec::new();
         let mut jobs = jobs.into_iter();
@@ -77,6 +79,7 @@ impl Admission {
                 Ok(Disposition::Send(route)) => self.dispatcher.accept(job, route),
                 Ok(Disposition::Hold(account)) => held.entry(account).or_default().push(job),
                 Ok(Disposition::Defer(reason)) => suspended.push((job, reason)),
+                Ok(Disposition::Canceled) => job.finish_held(&self.shared, None),
                 Err(error) => {
                     // Each further lookup would wait for its own timeout.
                     let rest = std::iter::once(job).chain(jobs).collect();

@@ -97,8 +97,8 @@ pub use runner::{QueueRunner, QueueRunnerHandle};
 pub use schedule::RetrySchedule;
 pub use sender_policies::{
     HoldCause, HoldRecord, LimitIndex, LimitOverrides, RelayCredentials, RelayTls, RelayedSender,
-    SenderPolicies, SenderRelay, SendingHold, SendingHolds, SendingLimit, is_sent_for,
-    retain_outbound, retain_redirected,
+    ReleaseCheck, SenderPolicies, SenderRelay, SendingHold, SendingHolds, SendingLimit,
+    is_sent_for, retain_outbound, retain_redirected,
 };
 pub use settings::QueueRunnerSettings;
 pub use shaping::{PausedProvider, Provider, TrafficShaper, retry_providers};

@@ -7,7 +7,7 @@
     clippy::match_wildcard_for_single_variants
 )]
 
-use mailrook_types::{Feature, FeatureDisabled};
+use mailrook_types::{Feature, FeatureDisabled, SpecialUse};
 
 use crate::{
     AccountAdminOperation, AccountMoveStep, AccountOperation, AdoptionChange, AdoptionQuery,
@@ -45,8 +45,8 @@ impl AccountOperation {
     pub fn required_feature(&self) -> Feature {
         let feature = match self {
             Self::Account(operation) => operation.required_feature(),
-            Self::CreateMailbox(..)
-            | Self::DeleteMailbox(..)
+            Self::CreateMailbox(new) => SpecialUse::required_feature(new.special_use),
+            Self::DeleteMailbox(..)
             | Self::RenameMailbox { .. }
             | Self::Subscribe { .. }
             | Self::Append(..)
@@ -64,7 +64,9 @@ impl AccountOperation {
             Self::UpdateEmails(..) | Self::IndexEmails(..) | Self::DestroyMailbox { .. } => {
                 Feature::Emails
             }
-            Self::SetSpecialUse { .. } => Feature::SpecialUse,
+            Self::SetSpecialUse { special_use, .. } => {
+                SpecialUse::required_feature(*special_use).max(Feature::SpecialUse)
+            }
             Self::StoreFlagsWithUndelete { .. } => Feature::Undelete,
             Self::ReclaimKeywords => Feature::KeywordReclaim,
             Self::Sieve(operation) => operation.change.required_feature(),

@@ -100,11 +100,14 @@ impl OutgoingMail {
             Arc::clone(&directory) as _,
             Arc::clone(&store) as _,
         ));
-        settings.sender_policies = Some(mailrook_sender::SenderPolicies::new(
+        let policies = mailrook_sender::SenderPolicies::new(
             Arc::clone(&directory) as _,
             Arc::clone(&store) as _,
             Arc::clone(&store) as _,
-        ));
+        );
+        let scheduled = super::scheduled_mail::ScheduledMailboxes(client.clone());
+        policies.check_releases_with(Box::new(scheduled));
+        settings.sender_policies = Some(policies);
         let signers = DomainSigners::new(Arc::clone(&directory) as _, config.hostname.clone());
         let signers = Arc::new(signers);
         settings.journal = Some(Arc::new(QueuedMailJournal::new(

@@ -8,7 +8,7 @@ use std::{
 use mailrook_admin_cli::CliError;
 use mailrook_migrate_formats::{self as formats, Export, Message};
 use mailrook_migrate_mailbox::{AccountMail, Folder, FolderList, MailError, StoredUidl, Uidl};
-use mailrook_types::{Address, MailboxId, Uid, UidSet};
+use mailrook_types::{Address, MailboxId, SpecialUse, Uid, UidSet};
 
 use super::{
     pages::{Pages, message_problem},
@@ -55,7 +55,8 @@ async fn export_folder(
 ) -> Result<(), MailError> {
     let failed = |error: io::Error| MailError::Refused(format!("cannot write the folder: {error}"));
     let metadata = formats::Folder {
-        special_use: folder.special_use,
+        // Exported mail is no longer scheduled.
+        special_use: (folder.special_use).filter(|of| *of != SpecialUse::Scheduled),
         uid_validity: Some(folder.uid_validity),
         uid_next: Some(folder.uid_next),
         acl: exported_acl(mail, folder, &mut export.accounts, report).await?,

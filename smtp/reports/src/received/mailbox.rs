@@ -66,7 +66,7 @@ impl ReportMailboxReader {
         for mailbox in list.mailboxes {
             if matches!(
                 mailbox.special_use,
-                Some(SpecialUse::Sent | SpecialUse::Drafts)
+                Some(SpecialUse::Sent | SpecialUse::Drafts | SpecialUse::Scheduled)
             ) {
                 continue;
             }

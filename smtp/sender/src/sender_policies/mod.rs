@@ -20,7 +20,7 @@ use std::{
 };
 
 use mailrook_store_api::{
-    AccountDirectory, MailQueue, SharedTables, StoreError,
+    AccountDirectory, MailQueue, SharedTables, StoreError, StoreFuture,
     policies::PolicyCache,
     shard::{ClaimedDeliveryJob, DeliveryJobId, JobHold},
 };
@@ -56,6 +56,13 @@ pub struct SenderPolicies {
     unchecked: Mutex<HashSet<AccountId>>,
     /// Tracer of the runner that applies the policies.
     tracer: OnceLock<Tracer>,
+    release_check: OnceLock<Box<dyn ReleaseCheck>>,
+}
+
+/// Last check of a message that its sender scheduled, and may have canceled since.
+pub trait ReleaseCheck: Send + Sync {
+    /// Returns true if the message is to be sent. Otherwise its jobs have been held or deleted.
+    fn release<'a>(&'a self, account: AccountId, log_id: &'a str) -> StoreFuture<'a, bool>;
 }
 
 /// Next step for a claimed job.
@@ -65,6 +72,8 @@ pub(crate) enum Disposition {
     Hold(AccountId),
     /// Defer the job for this reason, because its sender may not send at present.
     Defer(&'static str),
+    /// Hand the job back, because its sender has canceled it.
+    Canceled,
     /// Send the job, on this route unless it is the default one.
     Send(Option<Arc<OutboundRoute>>),
 }
@@ -86,7 +95,13 @@ impl SenderPolicies {
             counters: HourlyCounters::new(tables),
             unchecked: Mutex::default(),
             tracer: OnceLock::new(),
+            release_check: OnceLock::new(),
         })
+    }
+
+    /// Sets the check of scheduled mail.
+    pub fn check_releases_with(&self, check: Box<dyn ReleaseCheck>) {
+        self.release_check.get_or_init(|| check);
     }
 
     /// Sets the tracer for the queued mail that a new hold stops.
@@ -104,6 +119,12 @@ impl SenderPolicies {
     ) -> Result<Disposition, StoreError> {
         if let Some(reason) = suspension::reason_to_defer(&*self.directory, job).await? {
             return Ok(Disposition::Defer(reason));
+        }
+        if job.envelope.custody.is_scheduled
+            && let (Some(check), Some(account)) = (self.release_check.get(), job.envelope.account)
+            && !check.release(account, &job.envelope.log_id).await?
+        {
+            return Ok(Disposition::Canceled);
         }
         let direct = Disposition::Send(None);
         if has_local_target(job) {

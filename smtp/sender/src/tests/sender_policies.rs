@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_store_api::{
-    AccountDirectory, DirectoryCalls, MailQueue, OutgoingMessage,
+    AccountDirectory, DirectoryCalls, MailQueue, OutgoingMessage, StoreFuture,
     domain_controls::DomainSuspension,
     meta::{MetaCommand, NewAccount, PolicyKey, PolicyKind, PolicySubject, meta_command},
     policies,
@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 use super::rig::{RemoteBehaviour, Rig, SHARD};
 use crate::{
     HoldCause, HoldRecord, LimitOverrides, QueueRunner, QueueRunnerSettings, RelayCredentials,
-    RelayTls, RelayedSender, SenderPolicies, SenderRelay, SendingHold, SendingLimit,
+    RelayTls, RelayedSender, ReleaseCheck, SenderPolicies, SenderRelay, SendingHold, SendingLimit,
     testing::{address, domain, settings},
 };
 
@@ -487,4 +487,38 @@ async fn personal_mail_overtakes_a_newsletter_to_a_slow_host() {
         .until("two more are sent", async || site.delivered().len() == 3)
         .await;
     assert_eq!(site.delivered()[0], "friend@one.test");
+}
+
+/// Cancels the queue's first job.
+struct Canceling(Arc<dyn MailQueue>);
+
+impl ReleaseCheck for Canceling {
+    fn release<'a>(&'a self, _: AccountId, _: &'a str) -> StoreFuture<'a, bool> {
+        Box::pin(async move {
+            let job = self.0.list_jobs(SHARD, None, None, 1).await?.0[0].id;
+            let held = self
+                .0
+                .change_jobs(SHARD, vec![job], DeliveryJobAction::Hold);
+            held.await.map(|_| false)
+        })
+    }
+}
+
+#[tokio::test]
+async fn scheduled_mail_that_fails_the_release_check_is_not_sent() {
+    let site = Site::new().await;
+    let mut scheduled = site.mail(site.ann, "ann@example.test", &["later@two.test"]);
+    scheduled.envelope.custody.is_scheduled = true;
+    site.enqueue(scheduled).await;
+    site.send_as_ann(&["now@one.test"]).await;
+    let store = Arc::new(site.rig.store.connect_process());
+    let policies = SenderPolicies::new(store.clone(), store.clone(), store.clone());
+    policies.check_releases_with(Box::new(Canceling(store)));
+    let settings = QueueRunnerSettings {
+        sender_policies: Some(policies),
+        ..settings()
+    };
+    let _runner = site.rig.runner_with(1, settings).0;
+    site.until_only_held(1).await;
+    assert_eq!(site.delivered(), ["now@one.test"]);
 }

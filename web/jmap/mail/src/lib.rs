@@ -43,6 +43,7 @@ pub use crate::{
     blob_id::{BlobId, BlobSource},
     blob_methods::{BLOB_CAPABILITY, BlobMethods},
     error::{limit_error, store_error, store_set_error},
+    index::visible_copies,
     query::parse_words,
     sharing::{MAIL_SHARE_CAPABILITY, SharedMailAccounts},
     stored_body::read_range,

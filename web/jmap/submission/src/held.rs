@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use mailrook_jmap::Id;
 use mailrook_store_api::{
     MailQueue, SharedTables, StoreError,
+    shard::DeliveryJobAction,
     shared_state::{Codec, Swap, Table},
     table_ids::HELD_SUBMISSIONS,
 };
@@ -114,13 +115,17 @@ impl HeldSubmissions<'_> {
             }
             self.mark_canceled(id, held).await?;
         }
-        jobs.delete().await?;
+        jobs.change(DeliveryJobAction::Delete).await?;
         Ok(true)
     }
 
     /// Marks the record as canceled. A conflict is ignored, because the only other writer is
     /// another cancellation.
-    async fn mark_canceled(&self, id: &Id, held: HeldSubmission) -> Result<(), StoreError> {
+    pub(crate) async fn mark_canceled(
+        &self,
+        id: &Id,
+        held: HeldSubmission,
+    ) -> Result<(), StoreError> {
         let expected = Some(HELD.encode(&held));
         let canceled = HeldSubmission {
             is_canceled: true,

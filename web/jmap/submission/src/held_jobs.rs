@@ -6,12 +6,14 @@ use mailrook_store_api::{
     MailQueue, StoreError,
     shard::{DeliveryJobAction, DeliveryJobId, limits::JOBS_CHANGED_MAX},
 };
-use mailrook_types::{AccountId, ShardId};
+use mailrook_types::{AccountId, BlobHash, ShardId};
 
 /// Jobs of one submission, across all queued messages created from it.
 pub(crate) struct HeldJobs<'q> {
     queue: &'q dyn MailQueue,
     pub(crate) by_shard: BTreeMap<ShardId, Vec<DeliveryJobId>>,
+    /// Shard, hash and size of the queued body.
+    pub(crate) body: Option<(ShardId, BlobHash, u32)>,
 }
 
 impl<'q> HeldJobs<'q> {
@@ -22,15 +24,21 @@ impl<'q> HeldJobs<'q> {
         log_id: &str,
     ) -> Result<HeldJobs<'q>, StoreError> {
         let mut by_shard: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        let mut body = None;
         for (shard, message) in queue.find_by_log_id(log_id).await? {
             let queued = queue.queued_message(shard, message).await?;
             // Another message may have the same log id.
             if let Some(own) = queued.filter(|queued| queued.envelope.account == Some(account)) {
                 let jobs = own.jobs.iter().map(|job| job.id);
                 by_shard.entry(shard).or_default().extend(jobs);
+                body = Some((shard, own.hash, own.size));
             }
         }
-        Ok(HeldJobs { queue, by_shard })
+        Ok(HeldJobs {
+            queue,
+            by_shard,
+            body,
+        })
     }
 
     /// Atomically cancels all queue jobs of the submission. Returns false if none was canceled.
@@ -46,10 +54,9 @@ impl<'q> HeldJobs<'q> {
         }
     }
 
-    pub(crate) async fn delete(&self) -> Result<(), StoreError> {
+    pub(crate) async fn change(&self, action: DeliveryJobAction) -> Result<(), StoreError> {
         for (shard, jobs) in &self.by_shard {
-            let delete = DeliveryJobAction::Delete;
-            self.queue.change_jobs(*shard, jobs.clone(), delete).await?;
+            self.queue.change_jobs(*shard, jobs.clone(), action).await?;
         }
         Ok(())
     }

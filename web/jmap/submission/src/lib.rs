@@ -15,6 +15,7 @@ mod held_jobs;
 mod identity;
 mod pending_undo;
 mod quota;
+mod scheduled;
 mod server_set;
 mod submission;
 mod team;
@@ -35,6 +36,7 @@ use mailrook_types::AccountId;
 use serde_json::{Value, json};
 
 pub use pending_undo::complete_interrupted_undos;
+pub use scheduled::ScheduledMail;
 
 /// Capability of `Identity` and `EmailSubmission`.
 pub const SUBMISSION_CAPABILITY: &str = "urn:ietf:params:jmap:submission";

@@ -13,12 +13,13 @@ use mailrook_jmap::{
     },
 };
 use mailrook_jmap_mail::{store_error, store_set_error};
+use mailrook_store_api::StoreError;
 use mailrook_types::AccountId;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::{
-    SubmissionMethods,
+    ScheduledMail, SubmissionMethods,
     default_name::DefaultName,
     held::{HeldSubmission, HeldSubmissions},
 };
@@ -84,7 +85,8 @@ impl SubmissionMethods {
         set.check_state(&old_state)?;
         let account_id = set.account_id.clone();
         let mut response = SetResponse::new(set.account_id, Some(old_state), String::new());
-        let mut succeeded = Vec::new();
+        let (mut succeeded, mut waiting) = (Vec::new(), Vec::new());
+        let scheduled = self.scheduled_mail();
         if !set.create.is_empty() {
             let user = self.sender(account).await?;
             // A submission uses only the addresses of the identities.
@@ -95,9 +97,14 @@ impl SubmissionMethods {
                 match created.await {
                     Ok((id, email, properties)) => {
                         context.record_created(creation.clone(), id.clone());
-                        let by_creation = Some(IdReference::Created(creation.clone()));
+                        let by_creation = IdReference::Created(creation.clone());
+                        if let Some(patch) = updates.as_ref().and_then(|all| all.get(&by_creation))
+                        {
+                            let row = scheduled.plan(account, (&id, &email), patch).await;
+                            waiting.extend(row.map_err(partial_failure)?);
+                        }
                         succeeded.push(Sent {
-                            references: [by_creation, Some(IdReference::Id(id))],
+                            references: [Some(by_creation), Some(IdReference::Id(id))],
                             email,
                         });
                         response.created.insert(creation, properties);
@@ -138,11 +145,9 @@ impl SubmissionMethods {
             };
             response.not_destroyed.insert(reference, error);
         }
-        // Any other error would imply that nothing was sent (RFC 8620 §3.6.2).
-        let held = self
-            .held(account)
-            .await
-            .map_err(|_| MethodErrorType::ServerPartialFail)?;
+        // A crash must not leave an email in the Scheduled mailbox without its row.
+        scheduled.track(&waiting).await.map_err(partial_failure)?;
+        let held = self.held(account).await.map_err(partial_failure)?;
         response.new_state = digest_state(&to_objects(&held));
         let mut answers = vec![Invocation::reply("EmailSubmission/set", &response)];
         let change = email_changes(&succeeded, updates, destroyed);
@@ -159,6 +164,7 @@ impl SubmissionMethods {
                 Err(error) => answers.push(Invocation::reply("error", &error)),
             }
         }
+        scheduled.track(&waiting).await.map_err(partial_failure)?;
         Ok(answers)
     }
 
@@ -205,6 +211,14 @@ impl SubmissionMethods {
             tables: &*self.tables,
             queue: &*self.queue,
             account,
+        }
+    }
+
+    pub(crate) fn scheduled_mail(&self) -> ScheduledMail<'_> {
+        ScheduledMail {
+            mailstore: &*self.mailstore,
+            tables: &*self.tables,
+            queue: &*self.queue,
         }
     }
 
@@ -264,6 +278,11 @@ impl SubmissionMethods {
         let response = unchanged_query_response(query, &to_objects(&held))?;
         Ok(Invocation::reply("EmailSubmission/queryChanges", &response))
     }
+}
+
+/// Any other error would imply that nothing was sent (RFC 8620 §3.6.2).
+fn partial_failure(_: StoreError) -> MethodError {
+    MethodErrorType::ServerPartialFail.into()
 }
 
 fn to_objects(held: &BTreeMap<Id, HeldSubmission>) -> Vec<(Id, Value)> {

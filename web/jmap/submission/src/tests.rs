@@ -22,6 +22,7 @@ use super::*;
 mod clients;
 mod concurrent_attempts;
 mod names;
+mod scheduled;
 mod send_as;
 mod taking_back;
 mod teams;

@@ -302,7 +302,7 @@ fn order_key(row: &EmailRow) -> (Timestamp, MessageId) {
 }
 
 /// Copies visible in JMAP, which hides messages with the `\Deleted` flag (RFC 8621 §4.1.1).
-pub(crate) fn visible_copies(email: &EmailRecord) -> impl Iterator<Item = &EmailLocation> {
+pub fn visible_copies(email: &EmailRecord) -> impl Iterator<Item = &EmailLocation> {
     let copies = email.locations.iter();
     copies.filter(|copy| !copy.flags.system.contains(SystemFlags::DELETED))
 }

@@ -9,10 +9,9 @@ mod cache;
 mod counts;
 mod interner;
 
+pub use self::account_index::visible_copies;
 pub(crate) use self::{
-    account_index::{
-        AccountIndex, EmailRow, KeywordTest, SYSTEM_KEYWORDS, merged_flags, visible_copies,
-    },
+    account_index::{AccountIndex, EmailRow, KeywordTest, SYSTEM_KEYWORDS, merged_flags},
     cache::{CurrentIndex, IndexCache},
     counts::MailboxCounts,
     interner::InternedSet,

@@ -283,7 +283,8 @@ impl MailboxSetter<'_> {
         };
         // Check before the rename, so that a refused patch changes nothing.
         if special_use != node.info.special_use {
-            let required = self.methods.store.require(Feature::SpecialUse);
+            let feature = SpecialUse::required_feature(special_use).max(Feature::SpecialUse);
+            let required = self.methods.store.require(feature);
             if let Err(disabled) = required.await.map_err(store_error)? {
                 return Ok(Err(SetError::invalid_properties(["role"], disabled)));
             }
@@ -486,7 +487,7 @@ fn renamed(name: &MailboxName, from: &MailboxName, to: &MailboxName) -> Option<M
 
 fn special_use(role: Option<&str>) -> Result<Option<SpecialUse>, SetError> {
     let unknown = || {
-        let text = "expected archive, drafts, junk, sent, trash or null";
+        let text = "expected archive, drafts, junk, scheduled, sent, trash or null";
         SetError::invalid_properties(["role"], text)
     };
     role.map(|role| parse_role(role).ok_or_else(unknown))

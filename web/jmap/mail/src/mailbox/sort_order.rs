@@ -77,7 +77,7 @@ pub(super) fn sort_order(node: &MailboxNode, orders: &SortOrders) -> u32 {
 pub(super) fn default_sort_order(role: Option<&str>) -> u32 {
     match role {
         Some("inbox") => 1,
-        Some("drafts") => 2,
+        Some("drafts" | "scheduled") => 2,
         Some("sent") => 3,
         Some("archive") => 4,
         Some("junk") => 5,

@@ -98,5 +98,8 @@ pub(super) fn role_of(special_use: SpecialUse) -> String {
 
 /// Parses a role into a special use, ignoring case.
 pub(super) fn parse_role(role: &str) -> Option<SpecialUse> {
-    SpecialUse::parse(&format!("\\{role}"))
+    match role.eq_ignore_ascii_case("scheduled") {
+        true => Some(SpecialUse::Scheduled),
+        false => SpecialUse::parse(&format!("\\{role}")),
+    }
 }

@@ -457,3 +457,18 @@ async fn patch_with_a_role_changes_nothing_before_level_13() {
     assert_eq!(error["properties"], json!(["role"]), "{response}");
     assert_eq!(rig.mailbox("Sent").await, sent);
 }
+
+#[tokio::test]
+async fn role_scheduled_needs_level_15() {
+    let rig = Rig::new().await;
+    rig.store.set_level(Feature::ScheduledMailbox.level() - 1);
+    let sent = rig.mailbox("Sent").await;
+    let create = json!({"s": {"name": "Later", "role": "scheduled"}});
+    let set = json!({"create": create, "update": {&sent: {"role": "scheduled"}}});
+    let response = rig.call("Mailbox/set", set).await.unwrap();
+    assert_eq!(response["notCreated"]["s"]["properties"], json!(["role"]));
+    assert_eq!(response["notUpdated"][&sent]["properties"], json!(["role"]));
+    rig.store.set_level(Feature::ScheduledMailbox.level());
+    let response = rig.call("Mailbox/set", json!({"create": create})).await;
+    assert!(response.unwrap()["created"]["s"].is_object());
+}

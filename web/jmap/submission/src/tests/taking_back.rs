@@ -95,7 +95,7 @@ impl Submitter for UsedUpLimit {
 }
 
 /// Numbers of all jobs, and of the held ones.
-async fn queued(rig: &Rig) -> (u64, u64) {
+pub(super) async fn queued(rig: &Rig) -> (u64, u64) {
     let queue: &dyn MailQueue = &rig.cluster;
     let summary = queue
         .summary(queue.shards().await.unwrap()[0])

@@ -1,0 +1,34 @@
+//! Connects the Scheduled mailboxes to the queue runner and to housekeeping.
+
+use mailrook_jmap_submission::ScheduledMail;
+use mailrook_sender::ReleaseCheck;
+use mailrook_store_api::{Mailstore, StoreError, StoreFuture};
+use mailrook_store_client::StoreClient;
+use mailrook_types::{AccountId, Feature};
+
+/// The Scheduled mailboxes of the cluster.
+#[derive(Clone)]
+pub(super) struct ScheduledMailboxes(pub(super) StoreClient);
+
+impl ScheduledMailboxes {
+    pub(super) async fn sweep(&self) -> Result<(), StoreError> {
+        if Mailstore::has_known_feature(&self.0, Feature::ScheduledMailbox).await? {
+            self.mail().sweep().await?;
+        }
+        Ok(())
+    }
+
+    fn mail(&self) -> ScheduledMail<'_> {
+        ScheduledMail {
+            mailstore: &self.0,
+            tables: &self.0,
+            queue: &self.0,
+        }
+    }
+}
+
+impl ReleaseCheck for ScheduledMailboxes {
+    fn release<'a>(&'a self, account: AccountId, log_id: &'a str) -> StoreFuture<'a, bool> {
+        Box::pin(async move { self.mail().release(account, log_id).await })
+    }
+}

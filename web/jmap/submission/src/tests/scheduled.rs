@@ -1,0 +1,196 @@
+//! Delayed messages in the Scheduled mailbox.
+
+use mailrook_store_api::{
+    MailstoreCalls,
+    shard::{EmailUpdate, MailboxesUpdate, NewMailbox, account_operation},
+};
+use mailrook_types::{FlagUpdate, MailboxId, MessageId, SpecialUse, SystemFlags};
+
+use super::{taking_back::queued, *};
+
+/// Delayed message with two jobs. The rig only echoes patches, so the tests move its email.
+struct Letter {
+    rig: Rig,
+    email: String,
+    id: String,
+    log_id: String,
+}
+
+fn name(text: &str) -> MailboxName {
+    MailboxName::parse(text).unwrap()
+}
+
+impl Letter {
+    async fn draft() -> Letter {
+        let rig = Rig::new().await;
+        let create = account_operation::create_mailbox(NewMailbox {
+            name: name("Later"),
+            special_use: Some(SpecialUse::Scheduled),
+            subscribed: true,
+        });
+        let store: &dyn Mailstore = &rig.cluster;
+        let mut sequence = store.open_operation_sequence().await.unwrap();
+        let created = store.write_account(&mut sequence, rig.account, create);
+        created.await.unwrap().unwrap();
+        let email = rig.draft("u@a.test", "u@a.test").await;
+        Letter {
+            rig,
+            email,
+            id: String::new(),
+            log_id: String::new(),
+        }
+    }
+
+    async fn waiting_in(mailbox: &str) -> Letter {
+        let mut letter = Letter::draft().await;
+        letter.move_to(&[mailbox], SystemFlags::SEEN).await;
+        letter.submit(mailbox).await;
+        letter
+    }
+
+    async fn submit(&mut self, mailbox: &str) {
+        let identity = self.rig.get("Identity/get").await[0]["id"].clone();
+        let envelope = json!({
+            "mailFrom": {"email": "u@a.test", "parameters": {"HOLDFOR": "3600"}},
+            "rcptTo": [{"email": "u@a.test"}, {"email": "far@b.test"}],
+        });
+        let path = format!("mailboxIds/{}", self.mailbox(mailbox).await);
+        let set = json!({
+            "create": {"s": {"identityId": identity, "emailId": self.email, "envelope": envelope}},
+            "onSuccessUpdateEmail": {"#s": {path: true}},
+        });
+        let answer = self.rig.call("EmailSubmission/set", set).await;
+        let id = Id::parse(answer[0][1]["created"]["s"]["id"].as_str().unwrap()).unwrap();
+        let records = self.rig.methods.held_submissions(self.rig.account);
+        self.log_id = records.get(&id).await.unwrap().unwrap().log_id;
+        self.id = id.to_string();
+    }
+
+    async fn mailbox(&self, text: &str) -> MailboxId {
+        let store: &dyn Mailstore = &self.rig.cluster;
+        let status = store.status(self.rig.account, MailboxRef::Name(name(text)));
+        status.await.unwrap().unwrap().id
+    }
+
+    async fn move_to(&self, names: &[&str], flags: SystemFlags) {
+        let mut mailboxes = Vec::new();
+        for name in names {
+            mailboxes.push(self.mailbox(name).await);
+        }
+        let update = account_operation::update_emails(vec![EmailUpdate {
+            message: MessageId::parse(&self.email).unwrap(),
+            flags: Some(vec![(FlagUpdate::Add, Flags::system(flags))]),
+            mailboxes: Some(MailboxesUpdate::Set(mailboxes)),
+        }]);
+        let store: &dyn Mailstore = &self.rig.cluster;
+        let mut sequence = store.open_operation_sequence().await.unwrap();
+        let updated = store.write_account(&mut sequence, self.rig.account, update);
+        assert_eq!(updated.await.unwrap().unwrap().outcomes, [Ok(())]);
+    }
+
+    /// Asserts that the account's only message is in this mailbox.
+    async fn assert_in(&self, mailbox: &str, is_draft: bool) {
+        let flags = match is_draft {
+            true => (SystemFlags::DRAFT, SystemFlags::DELETED),
+            false => (SystemFlags::NONE, SystemFlags::DRAFT | SystemFlags::DELETED),
+        };
+        let store: &dyn Mailstore = &self.rig.cluster;
+        let uids = store.uids_by_flags(self.rig.account, self.mailbox(mailbox).await, None, flags);
+        assert_eq!(uids.await.unwrap().unwrap().len(), 1, "{mailbox}");
+        assert_eq!(self.rig.messages().await, 1);
+    }
+
+    async fn release(&self) -> bool {
+        let mail = self.rig.methods.scheduled_mail();
+        mail.release(self.rig.account, &self.log_id).await.unwrap()
+    }
+
+    async fn sweep(&self) {
+        self.rig.methods.scheduled_mail().sweep().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn released_message_moves_to_sent_and_reaches_all_recipients() {
+    let letter = Letter::waiting_in("Later").await;
+    letter.sweep().await;
+    letter.assert_in("Later", false).await;
+    assert!(letter.release().await);
+    letter.assert_in("Sent", false).await;
+    letter.sweep().await;
+    assert!(letter.release().await);
+    assert_eq!(queued(&letter.rig).await, (2, 0));
+}
+
+#[tokio::test]
+async fn message_that_leaves_scheduled_is_canceled_and_leaves_a_draft() {
+    for is_due in [false, true] {
+        for (mailboxes, flags, draft_in) in [
+            (&["Trash"][..], SystemFlags::SEEN, "Trash"),
+            (&["Later"][..], SystemFlags::DELETED, "Drafts"),
+            (&[][..], SystemFlags::SEEN, "Drafts"),
+        ] {
+            let letter = Letter::waiting_in("Later").await;
+            letter.move_to(mailboxes, flags).await;
+            if is_due {
+                assert!(!letter.release().await);
+                assert_eq!(queued(&letter.rig).await, (2, 2));
+            }
+            for _ in 0..2 {
+                letter.sweep().await;
+                letter.assert_in(draft_in, true).await;
+            }
+            assert_eq!(queued(&letter.rig).await, (0, 0));
+            let submissions = letter.rig.get("EmailSubmission/get").await;
+            assert_eq!(submissions[0]["undoStatus"], "canceled");
+            assert!(!letter.release().await);
+        }
+    }
+}
+
+#[tokio::test]
+async fn message_that_was_never_in_scheduled_is_sent() {
+    let deleted = Letter::waiting_in("Sent").await;
+    deleted.move_to(&[], SystemFlags::SEEN).await;
+    let mut unmoved = Letter::draft().await;
+    unmoved.submit("Later").await;
+    for letter in [deleted, unmoved] {
+        letter.sweep().await;
+        assert!(letter.release().await);
+        assert_eq!(queued(&letter.rig).await, (2, 0));
+    }
+}
+
+#[tokio::test]
+async fn unavailable_mailbox_neither_cancels_nor_releases() {
+    let letter = Letter::waiting_in("Later").await;
+    let down = MemoryCluster::new();
+    down.set_reachable(false);
+    let mail = ScheduledMail {
+        mailstore: &down,
+        tables: &letter.rig.cluster,
+        queue: &letter.rig.cluster,
+    };
+    assert!(mail.sweep().await.is_err());
+    assert!(
+        mail.release(letter.rig.account, &letter.log_id)
+            .await
+            .is_err()
+    );
+    assert!(letter.release().await);
+}
+
+#[tokio::test]
+async fn explicit_cancellation_leaves_a_draft_unless_it_is_scheduled_again() {
+    for (is_again, mailbox) in [(false, "Drafts"), (true, "Later")] {
+        let mut letter = Letter::waiting_in("Later").await;
+        let cancel = json!({"update": {&*letter.id: {"undoStatus": "canceled"}}});
+        letter.rig.call("EmailSubmission/set", cancel).await;
+        if is_again {
+            letter.submit("Later").await;
+        }
+        letter.sweep().await;
+        letter.assert_in(mailbox, !is_again).await;
+        assert_eq!(letter.release().await, is_again);
+    }
+}
