@@ -26,7 +26,7 @@ use crate::{
     account::MailAccount,
     compose::NewMessage,
     error::{refusal_error, store_error, store_set_error, unknown_account},
-    ids::email_id,
+    ids::{email_id, mailbox_id},
     index::visible_copies,
     whole_object::{get_fixed, remove_unchanged},
 };
@@ -44,6 +44,7 @@ pub(crate) async fn set(
     context: &mut CallContext,
 ) -> Result<Vec<Invocation>, MethodError> {
     let set = SetArguments::take(&mut arguments, &context.limits)?;
+    let destroy_only_in = arguments.take_optional("destroyOnlyIn")?;
     arguments.finish()?;
     let account = methods.open(context, &set.account_id).await?;
     let old_state = account.state().await?;
@@ -53,6 +54,7 @@ pub(crate) async fn set(
         account,
         response: SetResponse::new(set.account_id, None, String::new()),
         steps: 0,
+        destroy_only_in,
     };
     setter.create(set.create, context).await?;
     if let Err(error) = setter.change(set.update, set.destroy, context).await {
@@ -89,6 +91,8 @@ struct EmailSetter<'a> {
     response: SetResponse,
     /// Number of MODSEQ increments that the changes caused.
     steps: u64,
+    /// Extension for delayed deletions: an email in any other mailbox is not destroyed.
+    destroy_only_in: Option<Id>,
 }
 
 impl EmailSetter<'_> {
@@ -261,7 +265,7 @@ impl EmailSetter<'_> {
         }
         let mut known = BTreeSet::new();
         for reference in destroy {
-            match message(&reference).filter(|message| emails.contains_key(message)) {
+            match message(&reference).filter(|message| self.may_destroy(emails.get(message))) {
                 None => {
                     self.response.not_destroyed.insert(reference, not_found());
                 }
@@ -294,6 +298,15 @@ impl EmailSetter<'_> {
         });
         self.account.train(telltale).await;
         Ok(())
+    }
+
+    fn may_destroy(&self, email: Option<&EmailRecord>) -> bool {
+        match (email, &self.destroy_only_in) {
+            (Some(email), Some(only)) => {
+                visible_copies(email).all(|copy| mailbox_id(copy.mailbox) == *only)
+            }
+            (email, _) => email.is_some(),
+        }
     }
 
     async fn without_unchanged(

@@ -510,3 +510,18 @@ async fn upload_limit_refuses_creations_and_files() {
         Err(UploadError::Store(StoreError::Full(_)))
     ));
 }
+
+#[tokio::test]
+async fn destroy_only_in_spares_an_email_in_another_mailbox() {
+    let rig = Rig::new().await;
+    let (sent, trash) = (rig.mailbox("Sent").await, rig.mailbox("Trash").await);
+    let create = json!({"create": {
+        "rescued": {"mailboxIds": {&sent: true}, "subject": "rescued"},
+        "deleted": {"mailboxIds": {&trash: true}, "subject": "deleted"},
+    }});
+    let response = rig.call("Email/set", create).await.unwrap();
+    let ids = ["rescued", "deleted"].map(|name| response["created"][name]["id"].clone());
+    let destroy = json!({"destroy": ids, "destroyOnlyIn": trash});
+    let response = rig.call("Email/set", destroy).await.unwrap();
+    assert_eq!(response["destroyed"], json!([ids[1]]));
+}
