@@ -134,7 +134,14 @@ impl SpamFilterSession {
             // Boxed, so that it does not enlarge the future of every message.
             Box::pin(self.assess_upstream(&message)).await
         } else {
-            Ok(MessageAssessment::new(&message))
+            let mut assessment = MessageAssessment::new(&message);
+            // RFC 8601 §5: even with the filter off, no sender may write results in our name.
+            if self.client.service == SmtpServiceKind::Mx {
+                let authenticator = &self.state.authenticator;
+                let cleaned = authenticator.without_forged_results(&message.octets);
+                assessment.instructions.replacement = cleaned.map(Into::into);
+            }
+            Ok(assessment)
         };
         // A site that has turned the filter off may rely on the tags of an MTA without an entry.
         if self.inbound.is_none()

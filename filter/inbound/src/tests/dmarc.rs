@@ -138,3 +138,16 @@ async fn who_claims_to_have_been_authenticated_here_is_not_believed() {
     let fields = &front.mail("INBOX").await[0];
     assert_eq!(fields.matches("Authentication-Results:").count(), 1);
 }
+
+#[tokio::test]
+async fn forged_results_are_removed_with_the_filter_off() {
+    let rig = Rig::new().await;
+    let front = rig.front_with(|settings| settings.enabled = false);
+    let forged = "Authentication-Results: mx.example.test; dmarc=pass header.from=bank.test";
+    let foreign = "Authentication-Results: other.test; spf=pass";
+    let message = format!("{forged}\n{foreign}\n{}", from("a@bank.test"));
+    let reply = front.send(GOOD, "a@good.test", &message).await;
+    assert!(reply.starts_with("250"), "{reply}");
+    let (_, text) = front.texts("INBOX").await.remove(0);
+    assert!(text.contains(foreign) && !text.contains(forged), "{text}");
+}
