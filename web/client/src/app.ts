@@ -25,6 +25,7 @@ import { MessageList, type Rows } from "./mail/message-list.ts";
 import type { Rule } from "./mail/rule-script.ts";
 import { settings } from "./mail/settings.ts";
 import { SharedAccounts } from "./mail/shared-accounts.ts";
+import type { SortOrder } from "./mail/sort-order.ts";
 import { MailStore } from "./mail/store.ts";
 import { removeSnapshot, type Snapshot } from "./offline/snapshot.ts";
 import { hashOf, type Route, routeOf, STARRED, START, showRoute } from "./route.ts";
@@ -37,7 +38,8 @@ export interface Question {
   text: string;
   /** Label of the button that confirms. */
   action: string;
-  field?: { label: string; value: string };
+  /** A line of text, or a choice if it has options. */
+  field?: { label: string; value: string; options?: [value: string, label: string][] };
 }
 
 export interface Notice {
@@ -50,6 +52,8 @@ export class App {
   readonly notice = signal<Notice | null>(null);
   readonly asking = signal<{ question: Question; answer: (text: string | null) => void } | null>(null);
   readonly unreadOnly = signal(false);
+  /** Not stored, because a search can stop early only if it is sorted by date. */
+  readonly searchOrder = signal<SortOrder>("newest");
   readonly identities = signal<Identity[]>([]);
   /** What the "move to folder" menu is open for. */
   readonly moving = signal<"selection" | "conversation" | null>(null);
@@ -88,6 +92,12 @@ export class App {
     return named ?? (shown.isShared ? undefined : shown.mailboxByRole("inbox"));
   });
 
+  readonly order = computed<SortOrder>(() => {
+    if (this.route.value.search) return this.searchOrder.value;
+    const { order } = settings.value;
+    return order === "from" && this.isOutgoing ? "to" : order;
+  });
+
   /** Changes with the folder, the search and the settings, but not when a message is opened. */
   private readonly listKey = computed(() => {
     const { shown } = this;
@@ -98,7 +108,15 @@ export class App {
       ({ store, mailboxId }) => store === shown && mailboxId === id,
     )?.after;
     const { accountId } = shown.connection;
-    return JSON.stringify([search, id, settings.value.isByThread, this.unreadOnly.value, after, accountId]);
+    return JSON.stringify([
+      search,
+      id,
+      settings.value.isByThread,
+      this.unreadOnly.value,
+      after,
+      this.order.value,
+      accountId,
+    ]);
   });
 
   /** Stays the same when a result of another account is opened. */
@@ -124,11 +142,12 @@ export class App {
     const Query = search && lazyChunk.value?.Query;
     if (!Query) return [];
     const isByThread = this.isSearchByThread.value;
+    const order = this.searchOrder.value;
     return [this.store, ...this.shared.stores.peek()]
       .filter(({ connection }) => accounts.includes(connection.accountId))
       .map((store) => {
         const query = new Query(search, store.mailboxes.peek(), own);
-        return new MessageList(store, { mailboxId: null, filter: query.filter, isByThread, search: query });
+        return new MessageList(store, { mailboxId: null, filter: query.filter, isByThread, order, search: query });
       });
   });
 
@@ -137,12 +156,12 @@ export class App {
 
   /** The rows of the shown account, to which the selection and all commands apply. */
   readonly list = computed<MessageList | null>(() => {
-    const [search, mailboxId, isByThread, unreadOnly, after] = JSON.parse(this.listKey.value);
+    const [search, mailboxId, isByThread, unreadOnly, after, order] = JSON.parse(this.listKey.value);
     const store = this.shown;
     if (search) return this.results.value.find((list) => list.store === store) ?? null;
     if (!mailboxId) return null;
     const filter = { inMailbox: mailboxId, ...(unreadOnly && { notKeyword: "$seen" }), ...(after && { after }) };
-    const list = new MessageList(store, { mailboxId, filter, isByThread });
+    const list = new MessageList(store, { mailboxId, filter, isByThread, order });
     const isInbox = store.mailboxes.peek().some(({ id, role }) => id === mailboxId && role === "inbox");
     if (after) list.seed([]);
     else if (this.snapshot && isInbox && !store.isShared && !unreadOnly) list.seed(this.snapshot.inboxRows);
@@ -176,6 +195,11 @@ export class App {
   /** The account whose mail is in the list and the reading pane. */
   get shown(): MailStore {
     return this.shownStore.value;
+  }
+
+  /** True in a folder whose rows show their recipients. */
+  get isOutgoing(): boolean {
+    return ["sent", "drafts"].includes(this.mailbox.value?.role ?? "") && !this.route.value.search;
   }
 
   get rows(): Rows | null {

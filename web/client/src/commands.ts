@@ -284,8 +284,9 @@ export class Commands {
   }
 
   private emptied(mailboxId: Id): EmptiedFolder {
-    const newest = this.app.shown.email(this.app.list.peek()?.idAt(0) ?? "");
-    const ms = Math.max(Date.now(), newest ? Date.parse(newest.receivedAt) + 1_000 : 0);
+    const ms = this.app.shown.loadedEmails
+      .filter(({ mailboxIds }) => mailboxId in mailboxIds)
+      .reduce((latest, { receivedAt }) => Math.max(latest, Date.parse(receivedAt) + 1_000 || 0), Date.now());
     return { store: this.app.shown, mailboxId, after: `${new Date(ms).toISOString().slice(0, 19)}Z` };
   }
 

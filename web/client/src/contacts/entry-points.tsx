@@ -5,11 +5,12 @@ import type { App } from "../app.ts";
 import { whenUnanswered } from "../jmap/http.ts";
 import type { EmailAddress } from "../jmap/types.ts";
 import { findColleagues, loadContacts, mergeSuggestions, type Suggestion } from "../mail/contacts.ts";
+import { findSenders } from "../mail/recent-senders.ts";
 import { t } from "../texts/index.ts";
 import { useApp } from "../ui/context.ts";
 import { useLoaded } from "../ui/loaded.ts";
 
-/** Colleagues are looked up once typing has paused for this long. */
+/** Colleagues and senders are looked up once typing has paused for this long. */
 const LOOKUP_DELAY_MS = 120;
 
 const LOOKUP_CHARS_MIN = 2;
@@ -57,17 +58,26 @@ export function useSuggestions(): Suggestion[] {
   return useMemo(() => mergeSuggestions(written ?? [], book ?? []), [written, book]);
 }
 
-/** Colleagues that match `typed`, or what was typed just before. */
 export function useColleagues(typed: string): EmailAddress[] {
   const { connection } = useApp();
+  return useLookup(typed, async (text) => (connection.supports("principals") ? findColleagues(connection, text) : []));
+}
+
+export function useSenders(typed: string): EmailAddress[] {
+  const { store } = useApp();
+  return useLookup(typed, (text) => findSenders(store, text));
+}
+
+/** People who match `typed`, or what was typed just before. */
+function useLookup(typed: string, find: (text: string) => Promise<EmailAddress[]>): EmailAddress[] {
   const found = useSignal<EmailAddress[]>([]);
   const text = typed.replaceAll(",", " ").trim();
   useEffect(() => {
-    if (text.length < LOOKUP_CHARS_MIN || !connection.supports("principals")) return;
+    if (text.length < LOOKUP_CHARS_MIN) return;
     let isWanted = true;
     const lookUp = async () => {
-      const colleagues = await findColleagues(connection, text).catch(() => []);
-      if (isWanted) found.value = colleagues;
+      const people = await find(text).catch(() => []);
+      if (isWanted) found.value = people;
     };
     const timer = setTimeout(lookUp, LOOKUP_DELAY_MS);
     return () => {

@@ -2,7 +2,7 @@
 import type { Connection } from "../jmap/connection.ts";
 import type { EmailSummary, Filter, GetResponse, Id, QueryResponse, SetResponse } from "../jmap/types.ts";
 import { type EmailChange, type EmailChanges, inverseOf, patchOf } from "./changes.ts";
-import { SORT } from "./message-list.ts";
+import { sortOf } from "./sort-order.ts";
 import { inParts, type MailStore } from "./store.ts";
 
 /** Ids per query: Mailrook's maximum. Paging would skip emails if the result changed between two pages. */
@@ -55,7 +55,7 @@ export async function queryExisting({ connection, outbox }: MailStore, filter: F
   await outbox.idle(true);
   const ids = new Set<Id>();
   for (let position = 0, hasMore = true; hasMore; ) {
-    const args = { filter, sort: SORT, position, limit: QUERY_IDS };
+    const args = { filter, sort: sortOf(), position, limit: QUERY_IDS };
     const found = await connection.separateBatch().call<QueryResponse>("Email/query", args).result;
     for (const id of found.ids) ids.add(id);
     position += found.ids.length;

@@ -50,7 +50,7 @@ function searchTextOf(suggestion: Suggestion): string {
 }
 
 /** Suggestions in which each typed word starts a word. An address that is typed in full comes first. */
-export function matchingAddresses(known: Suggestion[], typed: string, excluded: EmailAddress[]): Suggestion[] {
+export function matchingAddresses<T extends Suggestion>(known: T[], typed: string, excluded: EmailAddress[]): T[] {
   const words = foldText(typed).match(/[^\s,]+/g);
   if (!words) return [];
   const chosen = new Set(excluded.map((address) => address.email.toLowerCase()));

@@ -1,6 +1,7 @@
 /** Rows of a list beyond its loaded pages, for a selection that spans them. */
 import type { EmailSummary, GetResponse, Id, QueryResponse, Thread } from "../jmap/types.ts";
-import { type ListQuery, MEMBER_PROPERTIES, SORT } from "./message-list.ts";
+import { type ListQuery, MEMBER_PROPERTIES } from "./message-list.ts";
+import { sortOf } from "./sort-order.ts";
 import { inParts, type MailStore } from "./store.ts";
 
 /** Ids per request. A server may return fewer, and then reports its limit (RFC 8620 §5.5). */
@@ -8,7 +9,12 @@ const QUERY_ROWS = 10_000;
 
 /** Ids of the rows between two rows, both included. */
 async function queryRows(store: MailStore, query: ListQuery, ends: Id[], signal: AbortSignal): Promise<Id[]> {
-  const args = { filter: query.filter, sort: SORT, collapseThreads: query.isByThread, limit: QUERY_ROWS };
+  const args = {
+    filter: query.filter,
+    sort: sortOf(query.order),
+    collapseThreads: query.isByThread,
+    limit: QUERY_ROWS,
+  };
   let ids: Id[] = [];
   for (let hasMore = true; hasMore && !ends.every((end) => ids.includes(end)); ) {
     signal.throwIfAborted();

@@ -1,7 +1,8 @@
-/** Search results of several accounts, newest first. A JMAP query covers one account, so each has its own list. */
+/** Search results of several accounts, in one order. A JMAP query covers one account, so each has its own list. */
 import { computed } from "@preact/signals";
 import type { Id } from "../jmap/types.ts";
 import type { MessageList, Row, Rows } from "./message-list.ts";
+import { compareEmails } from "./sort-order.ts";
 import type { MailStore } from "./store.ts";
 
 /** Leaves room for other work within the four concurrent requests that RFC 8620 §2 suggests. */
@@ -14,16 +15,16 @@ export class MergedList implements Rows {
     const cursors = this.lists.map((list) => ({ list, next: 0 }));
     const rows: Row[] = [];
     for (;;) {
-      let newest: { row: Row; cursor: { next: number } } | undefined;
+      let first: { row: Row; cursor: { next: number } } | undefined;
       for (const cursor of cursors) {
         const { list, next } = cursor;
         const row = list.at(next);
         if (!row && next < (list.total.value ?? 0) && !list.failure.value) return rows;
-        if (row && (!newest || row.email.receivedAt > newest.row.email.receivedAt)) newest = { row, cursor };
+        if (row && (!first || compareEmails(row.email, first.row.email, list.query.order) < 0)) first = { row, cursor };
       }
-      if (!newest) return rows;
-      rows.push(newest.row);
-      newest.cursor.next += 1;
+      if (!first) return rows;
+      rows.push(first.row);
+      first.cursor.next += 1;
     }
   });
 

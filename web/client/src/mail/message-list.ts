@@ -2,6 +2,7 @@
 import { type ReadonlySignal, signal } from "@preact/signals";
 import type { EmailSummary, Filter, GetResponse, Id, QueryResponse, SearchSnippet, Thread } from "../jmap/types.ts";
 import type { Query } from "../search/query.ts";
+import { compareEmails, type SortOrder, sortOf } from "./sort-order.ts";
 import { type MailStore, SUMMARY_PROPERTIES } from "./store.ts";
 
 const PAGE_ROWS = 40;
@@ -15,12 +16,12 @@ const COUNT_DELAY_MS = 250;
 /** Properties of a conversation's other emails that its row needs. */
 export const MEMBER_PROPERTIES = ["id", "threadId", "mailboxIds", "keywords", "from", "to", "subject", "receivedAt"];
 
-export const SORT = [{ property: "receivedAt", isAscending: false }];
-
 export interface ListQuery {
   mailboxId: Id | null;
   filter: Filter;
   isByThread: boolean;
+  /** Newest first by default. A conversation is represented by its first email in this order. */
+  order?: SortOrder;
   /** Set for search results, whose rows highlight the matches. */
   search?: Query;
 }
@@ -64,8 +65,9 @@ export class MessageList implements Rows {
 
   /** Shows cached rows from an earlier visit until the server responds. */
   seed(ids: Id[]): void {
-    this.ids = [...ids];
-    this.total.value = ids.length;
+    const emails = ids.flatMap((id) => this.store.email(id) ?? []);
+    this.ids = emails.sort((a, b) => compareEmails(a, b, this.query.order)).map(({ id }) => id);
+    this.total.value = emails.length;
   }
 
   /** Number of all rows; null while it is not known. */
@@ -170,7 +172,10 @@ export class MessageList implements Rows {
   async refresh(): Promise<void> {
     this.generation += 1;
     this.freshPages.clear();
+    const before = this.total.peek();
     await this.show(this.firstRow, this.lastRow);
+    // New mail at the end may have begun another page.
+    if (this.total.peek() !== before) await this.show(this.firstRow, this.lastRow);
   }
 
   /** Removes the rows whose emails have left the mailbox. */
@@ -228,14 +233,14 @@ export class MessageList implements Rows {
   }
 
   private async readPage(page: number, isCurrent: () => boolean): Promise<void> {
-    const { filter, isByThread, search } = this.query;
+    const { filter, isByThread, search, order = "newest" } = this.query;
     // Counting search results would make the server read all mail. One extra row shows whether there is another page.
     const isSearch = this.query.mailboxId === null;
     const isCounted = !isSearch && !this.defersCount(page);
     const batch = this.store.connection.batch(5);
     const query = batch.call<QueryResponse>("Email/query", {
       filter,
-      sort: SORT,
+      sort: sortOf(order),
       collapseThreads: isByThread,
       position: page * PAGE_ROWS,
       limit: isCounted ? PAGE_ROWS : PAGE_ROWS + 1,
@@ -270,6 +275,8 @@ export class MessageList implements Rows {
       this.store.receiveEmails(memberList.list);
     }
     this.store.receiveEmails(rows.list);
+    // The offline cache has the newest mail, so in any other order its rows are not the first ones.
+    if (!this.state && order !== "newest") this.ids = [];
     this.state = rows.state;
     this.isIndexing.value = found.isIndexing ?? false;
     for (const snippet of snippetList?.list ?? []) this.snippets.set(snippet.emailId, snippet);

@@ -1,12 +1,15 @@
 /** Per-browser settings. */
 import { effect, signal } from "@preact/signals";
 import { readStored, writeStored } from "../jmap/storage.ts";
+import type { SortOrder } from "./sort-order.ts";
 
 export interface Settings {
   /** Language tag; null means the browser's language. */
   language: string | null;
   theme: "auto" | "light" | "dark";
   isByThread: boolean;
+  /** Order of all folders. Those of outgoing mail read `from` as `to`. */
+  order: SortOrder;
   hasNotifications: boolean;
   /** True if notifications also come while no tab is open. */
   hasWebPush: boolean;
@@ -19,6 +22,7 @@ const DEFAULTS: Settings = {
   language: null,
   theme: "auto",
   isByThread: true,
+  order: "newest",
   hasNotifications: false,
   hasWebPush: false,
   keepsMail: false,

@@ -42,15 +42,15 @@ export function findMailbox(mailboxes: Mailbox[], path: string, isQuoted: boolea
   );
 }
 
-/** Rewrites the terms that name another folder, or none, after a rename. */
-export function withRenamedFolders(query: string, before: Mailbox[], after: Mailbox[]): string {
+/** Rewrites the terms that name another folder, or none, after a rename or move. Terms for a folder of `kept` stay. */
+export function withRenamedFolders(query: string, before: Mailbox[], after: Mailbox[], kept: Mailbox[] = []): string {
   const groups: string[] = [];
   let [rewritten, end] = ["", 0];
   for (const { source, index, isNegated, operator, bracket, value, isExact } of tokenize(query)) {
     const name = operator ?? groups.at(-1) ?? "";
     if (bracket) groups.push(name);
     else if (isClosing(source)) groups.pop();
-    else if (canonicalOperator(name) === "in") {
+    else if (canonicalOperator(name) === "in" && !findMailbox(kept, value, isExact)) {
       const meant = findMailbox(before, value, isExact);
       const mailbox = after.find(({ id }) => id === meant?.id);
       if (!mailbox || mailbox === findMailbox(after, value, isExact)) continue;

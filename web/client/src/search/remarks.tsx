@@ -1,6 +1,7 @@
 /** Notes above the results: what was not understood, and what was left out. */
 import type { QueryResponse } from "../jmap/types.ts";
-import { type MessageList, SORT } from "../mail/message-list.ts";
+import type { MessageList } from "../mail/message-list.ts";
+import { sortOf } from "../mail/sort-order.ts";
 import { STARRED } from "../route.ts";
 import { t } from "../texts/index.ts";
 import { useApp } from "../ui/context.ts";
@@ -48,7 +49,7 @@ async function hasOmittedMatches(lists: MessageList[], role: OmittedRole): Promi
   for (const { store, query } of lists) {
     const mailbox = query.search?.omitted.find((omitted) => omitted.role === role);
     if (!mailbox) continue;
-    const args = { filter: query.search?.filterIn(mailbox.id), sort: SORT, limit: 1 };
+    const args = { filter: query.search?.filterIn(mailbox.id), sort: sortOf(), limit: 1 };
     const found = await store.connection.call<QueryResponse>("Email/query", args).catch(() => null);
     if (found?.ids.length) return true;
   }

@@ -40,11 +40,11 @@ export class SavedSearches {
     return this.set({ update: { [id]: { name } } });
   }
 
-  /** Keeps the queries on their folders, given the user's folders before and after a rename. */
-  async followRename(before: Mailbox[], after: Mailbox[]): Promise<void> {
+  /** Keeps the queries on their folders, as {@link withRenamedFolders} does. */
+  async followRename(before: Mailbox[], after: Mailbox[], kept: Mailbox[]): Promise<void> {
     const update: Record<Id, { query: string }> = {};
     for (const search of this.all.peek() ?? []) {
-      const query = withRenamedFolders(search.query, before, after);
+      const query = withRenamedFolders(search.query, before, after, kept);
       if (query !== search.query) update[search.id] = { query };
     }
     if (Object.keys(update).length > 0) await this.set({ update });

@@ -3,7 +3,7 @@ import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useRef } from "preact/hooks";
 
-export type MenuCommand = [label: string, run: () => void];
+export type MenuCommand = [label: string, run: () => void, isChosen?: boolean];
 
 interface CommandMenuProps {
   class: string;
@@ -49,9 +49,10 @@ export function CommandMenu({ class: style, label, commands, children }: Command
       </button>
       {isOpen.value && (
         <div class="menu commands">
-          {commands.map(([text, run]) => (
+          {commands.map(([text, run, isChosen]) => (
             <button
               key={text}
+              aria-pressed={isChosen}
               type="button"
               onClick={() => {
                 show(false);

@@ -202,6 +202,7 @@ export function Folders({ onPick }: { onPick: () => void }) {
         <Icon name="plus" />
         {t("newFolder")}
       </button>
+      {lazyChunk.value && <lazyChunk.value.SidebarLabels onPick={onPick} />}
       {lazyChunk.value && <lazyChunk.value.SavedSearchLinks onPick={onPick} />}
       {app.shared.stores.value.map((store) => (
         <SharedFolders key={store} store={store} onPick={onPick} />

@@ -18,6 +18,7 @@ const PATHS = {
   search: "M10.5 4.5a6 6 0 100 12 6 6 0 000-12zM15 15l5 5",
   settings: "M4 7h9M17 7h3M4 17h3M11 17h9M15 5v4M9 15v4",
   filter: "M4.5 5.5h15L14 12.5V19l-4-2v-4.5z",
+  sort: "M4 7h16M4 12h11M4 17h6",
   up: "M6 14.5l6-6 6 6",
   down: "M6 9.5l6 6 6-6",
   menu: "M4 7h16M4 12h16M4 17h16",

@@ -121,6 +121,7 @@ function ListHead({ title }: { title: string }) {
             <RowCount />
           </div>
         </div>
+        {!isSelecting && lazyChunk.value && <lazyChunk.value.SortMenu />}
         {search && search !== STARRED && !isSelecting && lazyChunk.value && (
           <lazyChunk.value.SavedSearchCommands query={search} />
         )}

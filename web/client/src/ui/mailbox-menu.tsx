@@ -1,4 +1,4 @@
-/** Folder menu: mark as read, apply rules, empty, share, create a subfolder, rename, delete. */
+/** Folder menu: mark as read, apply rules, empty, share, create a subfolder, rename, move, delete. */
 import { useSignal } from "@preact/signals";
 import type { Mailbox, MailboxRights } from "../jmap/types.ts";
 import { t } from "../texts/index.ts";
@@ -12,7 +12,7 @@ export function MailboxMenu({ mailbox }: { mailbox: Mailbox }) {
   const store = app.shown;
   const isSharing = useSignal(false);
   const rules = store.isShared ? [] : app.filters.enabledRules.value;
-  const lazy = (name: "createFolder" | "renameFolder" | "deleteFolder") => () =>
+  const lazy = (name: "createFolder" | "renameFolder" | "moveFolder" | "deleteFolder") => () =>
     requireLazyChunk()
       .then((chunk) => chunk[name](app, store, mailbox))
       .catch((error) => app.reportFailure(error));
@@ -32,6 +32,7 @@ export function MailboxMenu({ mailbox }: { mailbox: Mailbox }) {
   if (!mailbox.role || store.isShared) offer("mayCreateChild", t("newSubfolder"), lazy("createFolder"));
   if (!mailbox.role) {
     offer("mayRename", t("renameFolder"), lazy("renameFolder"));
+    offer("mayRename", t("moveFolder"), lazy("moveFolder"));
     offer("mayDelete", t("deleteFolder"), lazy("deleteFolder"));
   }
   if (commands.length === 0) return null;

@@ -120,7 +120,7 @@ export function MessageListView({ list }: { list: Rows }) {
   const total = list.total.value;
   const { mailbox, search, threadId } = app.route.value;
   const emailId = app.singleEmailId;
-  const isOutgoing = ["sent", "drafts"].includes(app.mailbox.value?.role ?? "") && !search;
+  const { isOutgoing } = app;
   app.shown.revision.value;
   const rows = [];
   const height = total ?? first.value + count.value + (first.value > 0 ? MARGIN_ROWS : 0);
@@ -152,6 +152,7 @@ export function MessageListView({ list }: { list: Rows }) {
         isSelected={isShown && app.selection.has(id)}
         isLocked={!isShown && !app.selection.isEmpty}
         isOutgoing={isOutgoing}
+        order={app.order.value}
         search={search}
       />,
     );

@@ -1,12 +1,13 @@
-/** One row of the list: an email, or the latest of a conversation. */
+/** One row of the list: an email or a conversation. */
 
 import type { EmailAddress, EmailSummary, SearchSnippet } from "../jmap/types.ts";
 import { displayName, shortName, withoutDuplicates } from "../mail/addresses.ts";
 import { labelName, labelsOf } from "../mail/labels.ts";
 import { mailboxName } from "../mail/mailbox-name.ts";
+import type { SortOrder } from "../mail/sort-order.ts";
 import type { MailStore } from "../mail/store.ts";
 import { hashOf, START } from "../route.ts";
-import { shortDate, t } from "../texts/index.ts";
+import { formatSize, shortDate, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { continueDraft } from "./drafts.ts";
 import { Icon, IconButton } from "./icons.tsx";
@@ -48,6 +49,7 @@ interface RowProps {
   /** True while rows of another account are selected. */
   isLocked: boolean;
   isOutgoing: boolean;
+  order: SortOrder;
   /** The query of which the row is a result; empty in a folder. */
   search: string;
 }
@@ -89,6 +91,8 @@ export const MessageRow = memo((props: RowProps) => {
   const toggle = () => inAccount(() => app.selection.toggle(email.id));
   const mayStar = app.commands.may("maySetKeywords", emails, store);
   const subject = email.subject?.trim() || t("noSubject");
+  // The sender by whom a conversation is sorted comes first.
+  const named = props.order === "from" ? [email, ...conversation] : conversation;
   const state = `${isUnread ? "unread" : ""} ${isOpen ? "open" : ""} ${isSelected ? "selected" : ""}`;
   return (
     <li
@@ -136,7 +140,7 @@ export const MessageRow = memo((props: RowProps) => {
         <span class="row-head">
           {isUnread && <span class="visually-hidden">{t("unread")}: </span>}
           <span class="row-people" dir="auto">
-            {peopleOf(props.isOutgoing ? [email] : conversation, app.connection.session.username, props.isOutgoing)}
+            {peopleOf(props.isOutgoing ? [email] : named, app.connection.session.username, props.isOutgoing)}
           </span>
           {conversation.length > 1 && (
             <span class="row-members" title={t("conversationCount", { count: conversation.length })}>
@@ -148,6 +152,7 @@ export const MessageRow = memo((props: RowProps) => {
               {places(store, email)}
             </span>
           )}
+          {props.order === "size" && <span class="row-place">{formatSize(email.size)}</span>}
           {email.keywords.$answered && <Mark icon="reply" label={t("wasAnswered")} />}
           {email.keywords.$forwarded && <Mark icon="forward" label={t("wasForwarded")} />}
           {email.hasAttachment && <Mark icon="clip" label={t("hasAttachment")} />}

@@ -1,7 +1,7 @@
 /** Recipient field: each address becomes a chip, and known people and groups are suggested. */
 import { useSignal } from "@preact/signals";
 import { useLayoutEffect, useRef } from "preact/hooks";
-import { useColleagues } from "../contacts/entry-points.tsx";
+import { useColleagues, useSenders } from "../contacts/entry-points.tsx";
 import type { EmailAddress } from "../jmap/types.ts";
 import {
   displayName,
@@ -12,12 +12,15 @@ import {
   withoutDuplicates,
 } from "../mail/addresses.ts";
 import { matchingAddresses, type Suggestion } from "../mail/contacts.ts";
+import { senderOffers } from "../mail/recent-senders.ts";
 import { t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 
 const OFFERS_MAX = 6;
 
 const COLLEAGUE_OFFERS_MAX = 3;
+
+const SENDER_OFFERS_MAX = 3;
 
 /** This many chips may not all be in view. */
 const COUNTED_MIN = 3;
@@ -43,17 +46,24 @@ interface RecipientsProps {
 
 export function Recipients({ label, name, addresses, contacts, onChange, onText }: RecipientsProps) {
   const typed = useSignal("");
-  const picked = useSignal<number | null>(null);
+  const picked = useSignal<Suggestion | null>(null);
   const input = useRef<HTMLInputElement>(null);
   useLayoutEffect(() => onText(typed.value), [typed.value]);
   useLayoutEffect(() => {
     if (document.activeElement === input.current) input.current?.scrollIntoView({ block: "nearest" });
   }, [addresses.length]);
   const colleagues = useColleagues(typed.value);
-  // Colleagues arrive late, and go last so that the chosen offer stays in its place.
+  // Colleagues arrive late, and follow the contacts so that the default offer stays in its place.
   const offers = matchingAddresses(contacts, typed.value, addresses).slice(0, OFFERS_MAX);
   offers.push(...matchingAddresses(colleagues, typed.value, [...addresses, ...offers]).slice(0, COLLEAGUE_OFFERS_MAX));
-  const chosen = picked.value ?? defaultOffer(offers, typed.value);
+  // Anyone can become a sender, so a hasty Enter or Tab never takes one.
+  const preset = offers.length > 0 ? defaultOffer(offers, typed.value) : -1;
+  const senders = senderOffers(useSenders(typed.value), typed.value, [...addresses, ...contacts, ...colleagues]);
+  offers.push(...senders.slice(0, SENDER_OFFERS_MAX));
+  const pick = picked.value;
+  const chosen = pick
+    ? offers.findIndex((offer) => (pick.members ? offer === pick : offer.email === pick.email))
+    : preset;
   const { connection, identities } = useApp();
   const ownDomains = [connection.session.username, ...identities.value.map(({ email }) => email)].map(domainOf);
   const isExternal = ({ email }: EmailAddress) => isRecipient(email) && !ownDomains.includes(domainOf(email));
@@ -77,7 +87,7 @@ export function Recipients({ label, name, addresses, contacts, onChange, onText 
     const ends = typed.value.includes("@") ? ["Enter", ",", ";"] : ["Enter", ";"];
     const steps: Record<string, number> = { ArrowDown: 1, ArrowUp: -1 };
     const step = steps[event.key];
-    if (step && offers.length > 0) picked.value = (Math.max(chosen + step, -1) + offers.length) % offers.length;
+    if (step && offers.length > 0) picked.value = offers.at(Math.max(chosen + step, -1) % offers.length) ?? null;
     else if ((event.key === "Enter" || event.key === "Tab") && offer) add(offer.members ?? [offer]);
     else if (ends.includes(event.key) && typed.value.trim()) add(parseAddresses(typed.value));
     else if (event.key === "Backspace" && last && !isRecipient(last.email)) edit(last);

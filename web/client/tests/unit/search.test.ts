@@ -194,4 +194,5 @@ test("a saved query follows the rename of a folder and of its parent", () => {
   const follow = (query: string) => withRenamedFolders(query, folders("Travel"), folders("My trips"));
   assert.equal(follow('travel -folder:"Travel/Spain" a'), 'travel -in:"My trips/Spain" a');
   assert.equal(follow("in:(spain OR travel) travel"), 'in:(spain OR in:"My trips") travel');
+  assert.equal(withRenamedFolders("in:travel", folders("Travel"), folders("Trips"), folders("Travel")), "in:travel");
 });
