@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Version of the terms. Increase it with any change to the terms of a message, so that indexes are rebuilt.
-pub const TERMS_VERSION: u32 = 2;
+pub const TERMS_VERSION: u32 = 3;
 
 /// Number of characters in an n-gram. With two, 東京都 would match a text about 東京 and 京都.
 pub(crate) const GRAM_LEN: usize = 3;
@@ -271,10 +271,10 @@ impl Chain {
 
     /// Returns `1.2.3` for "v1.2.3", and `1234` for "1,234.50".
     fn bare_number(&self) -> Option<&str> {
-        let (whole, fraction) = self.text.split_once(['.', ','])?;
         if let Some(version) = self.text.strip_prefix('v') {
             return version.starts_with(is_digit).then_some(version);
         }
+        let (whole, fraction) = self.text.split_once(['.', ','])?;
         (self.words > 2 && fraction.len() <= 2 && whole.chars().all(is_digit)).then_some(whole)
     }
 }
