@@ -227,7 +227,11 @@ impl ImapSession {
                 } else if !known {
                     let mut writer =
                         ImapResponseWriter::new(self.stream.output(), enabled.uses_utf8());
-                    send_flags(&mut writer, selected, entry, tells_uid, enabled);
+                    let items = FlagResponseItems {
+                        uid: tells_uid,
+                        flags: true,
+                    };
+                    send_flags(&mut writer, selected, entry, items, enabled);
                     self.stream.flush_if_large().await?;
                 }
             }
@@ -244,28 +248,39 @@ impl ImapSession {
     }
 }
 
-/// Sends an unsolicited FETCH response.
-fn send_flags(
+/// Optional items of a response to a change of flags.
+#[derive(Clone, Copy)]
+pub(crate) struct FlagResponseItems {
+    pub(crate) uid: bool,
+    pub(crate) flags: bool,
+}
+
+/// Sends the FETCH response for a change of flags, unless the message is unannounced.
+pub(crate) fn send_flags(
     writer: &mut ImapResponseWriter<'_>,
     selected: &mut SelectedMailbox,
     entry: &MessageIndexEntry,
-    tells_uid: bool,
+    items: FlagResponseItems,
     enabled: EnabledExtensions,
 ) {
     let Some(sequence) = selected.sequence_map.sequence_number(entry.uid) else {
         return;
     };
-    selected.send_new_keywords(writer, &entry.flags.keywords);
+    if items.flags {
+        selected.send_new_keywords(writer, &entry.flags.keywords);
+    }
     let mut fetch = writer.fetch_by_number_or_uid(sequence, entry.uid, enabled.uid_only);
-    if tells_uid && !enabled.uid_only {
+    if items.uid && !enabled.uid_only {
         fetch.uid(entry.uid);
     }
     if enabled.condstore {
         fetch.mod_seq(entry.modseq);
         selected.note_sent_mod_seq(entry.modseq);
     }
-    let keywords = entry.flags.keywords.iter().map(|keyword| keyword.as_str());
-    fetch.flags(entry.flags.system, selected.is_recent(entry.uid), keywords);
+    if items.flags {
+        let keywords = entry.flags.keywords.iter().map(|keyword| keyword.as_str());
+        fetch.flags(entry.flags.system, selected.is_recent(entry.uid), keywords);
+    }
     fetch.finish();
 }
 
@@ -287,15 +302,17 @@ impl SelectedMailbox {
     /// Makes the command end with a read of the changes if the leader has reported new messages, or
     /// has not been asked. The change watch is not enough, because a follower's lags.
     pub(crate) fn check_for_new_messages(&mut self) {
-        if let Some(barrier) = SharedBarrier::current()
-            && let Some(last) = barrier.last_read()
-        {
+        let Some(barrier) = SharedBarrier::current() else {
+            return;
+        };
+        let may_have_new = barrier.last_read().is_none_or(|last| {
             let has_new = last.mailbox.is_some_and(|version| {
                 (version.account, version.mailbox) == (self.account, self.id)
                     && version.uid_next > self.uid_next
             });
-            self.has_unreported_changes |= has_new || !barrier.covers(last.leadership);
-        }
+            has_new || !barrier.covers(last.leadership)
+        });
+        self.has_unreported_changes |= may_have_new;
     }
 
     /// Records the new messages announced by an update up to `modseq`, in case that update is

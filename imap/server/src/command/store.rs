@@ -17,8 +17,8 @@ use mailrook_types::{Feature, FlagUpdate, Flags, ModSeq, Rights, SystemFlags, Ui
 use super::{expunge::read_only_reply, select::INDEX_PAGE};
 use crate::{
     command_result::{CommandError, CommandResult, TaggedResponse},
-    notify::{ExpungeReporting, FlagWrite, all_system_flags},
-    session::{EnabledExtensions, ImapSession, SelectedMailbox},
+    notify::{ExpungeReporting, FlagResponseItems, FlagWrite, all_system_flags, send_flags},
+    session::{ImapSession, SelectedMailbox},
     shared_mailboxes::{no_permission, permitted_flags},
     uid_pages::{STEP_MESSAGES, uid_pages},
 };
@@ -379,14 +379,10 @@ async fn send_fetch_responses(
     uids: &UidSet,
     step: &mut StoreStep,
 ) -> Result<(), CommandError> {
-    let EnabledExtensions {
-        condstore,
-        uid_only,
-        ..
-    } = session.enabled;
+    let enabled = session.enabled;
     let reported = match store.silent {
         false => uids.difference(&step.outcome.modified),
-        true if condstore => step.outcome.changed.clone(),
+        true if enabled.condstore => step.outcome.changed.clone(),
         true => step.contended.clone(),
     };
     let Some(selected) = session
@@ -409,33 +405,16 @@ async fn send_fetch_responses(
             index.await?.unwrap_or_default()
         }
     };
-    for entry in &entries {
-        let sequence = selected.sequence_map.sequence_number(entry.uid);
-        let Some(sequence) = sequence.filter(|_| reported.contains(entry.uid)) else {
-            continue;
+    for entry in entries.iter().filter(|entry| reported.contains(entry.uid)) {
+        let items = FlagResponseItems {
+            // RFC 7162 §3.2.4
+            uid: store.by_uid || enabled.condstore,
+            flags: !store.silent
+                || step.contended.contains(entry.uid)
+                || !step.mod_seqs.contains(&entry.modseq),
         };
-        let has_flags = !store.silent
-            || step.contended.contains(entry.uid)
-            || !step.mod_seqs.contains(&entry.modseq);
-        let utf8 = session.enabled.uses_utf8();
-        let mut writer = ImapResponseWriter::new(session.stream.output(), utf8);
-        if has_flags {
-            selected.send_new_keywords(&mut writer, &entry.flags.keywords);
-        }
-        let mut fetch = writer.fetch_by_number_or_uid(sequence, entry.uid, uid_only);
-        // RFC 7162 §3.2.4
-        if (store.by_uid || condstore) && !uid_only {
-            fetch.uid(entry.uid);
-        }
-        if condstore {
-            fetch.mod_seq(entry.modseq);
-            selected.note_sent_mod_seq(entry.modseq);
-        }
-        if has_flags {
-            let keywords = entry.flags.keywords.iter().map(|keyword| keyword.as_str());
-            fetch.flags(entry.flags.system, selected.is_recent(entry.uid), keywords);
-        }
-        fetch.finish();
+        let mut writer = ImapResponseWriter::new(session.stream.output(), enabled.uses_utf8());
+        send_flags(&mut writer, selected, entry, items, enabled);
     }
     Ok(session.stream.flush_if_large().await?)
 }

@@ -600,7 +600,7 @@ async fn a_search_finds_all_or_fails() {
     let (rig, left) = flaky_rig().await;
     rig.add_numbered(100).await;
     let mut client = rig.selected().await;
-    let mut failed = 0;
+    let (mut failed, mut despite_failure) = (0, Vec::<String>::new());
     for call in 0.. {
         left.store(call, Ordering::SeqCst);
         client
@@ -610,7 +610,13 @@ async fn a_search_finds_all_or_fails() {
         if left.load(Ordering::SeqCst) >= 0 {
             // All calls were made, and none of them failed.
             assert!(lines[0].starts_with("* SEARCH 17 27"), "{lines:?}");
+            assert_eq!(despite_failure, lines[..1]);
             break;
+        }
+        // The last call only looks for new mail, after the whole result.
+        if lines[0].starts_with("* SEARCH") {
+            despite_failure.push(lines[0].clone());
+            continue;
         }
         failed += 1;
         assert_eq!(lines.len(), 1, "{lines:?}");

@@ -156,3 +156,14 @@ async fn no_query_follows_a_readback() {
         );
     }
 }
+
+#[tokio::test]
+async fn search_and_open_fetch_announce_new_mail_although_the_watch_lags() {
+    let (rig, _) = contended_rig(LAGGING[0]).await;
+    let mut wire = rig.selected().await;
+    for (command, count) in [("SEARCH ALL", 13), ("UID FETCH 14:* UID", 14)] {
+        rig.add_numbered(1).await;
+        let lines = exchange(&mut wire, command).await;
+        assert!(lines.contains(&format!("* {count} EXISTS")), "{lines:?}");
+    }
+}

@@ -76,7 +76,8 @@ async fn pipelined_fetches_share_reads_and_get_the_same_responses() {
     let rig = Rig::new().await;
     fill(&rig).await;
     let mut imap = rig.selected().await;
-    for (items, queries) in [("BODY.PEEK[]", 1), ("(FLAGS BODY.PEEK[TEXT])", 101)] {
+    // UID 101 does not exist yet, so one query looks for new mail.
+    for (items, queries) in [("BODY.PEEK[]", 2), ("(FLAGS BODY.PEEK[TEXT])", 102)] {
         let command = |n| format!("a{n} UID FETCH {n} {items}\r\n");
         let mut expected = Vec::new();
         for n in (1..=101).rev() {
