@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use futures::{StreamExt, stream::FuturesUnordered};
+use mailrook_store_api::shard::limits::CLAIM_LEASE_MAX;
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, watch},
@@ -13,7 +15,7 @@ use tokio::{
 
 use crate::{
     final_replies::{AwaitedReply, FinalReplies},
-    settings::LEASE_TRUST_DURATION,
+    settings::{LEASE_DURATION, LEASE_TRUST_DURATION},
 };
 
 /// Time to wait for a lease renewal before the final dot, in case the store is electing a leader.
@@ -129,11 +131,43 @@ impl JobLease {
     }
 }
 
+/// Calls `renew` with a lease's duration, and again halfway through that lease, until one call ends.
+///
+/// A shard that is busy with a long command answers nothing, but still logs other runners' claims,
+/// which would find the lease expired. Each lease is twice as long, so that few calls are in flight.
+pub(crate) async fn renew_until_answered<F: Future<Output = ()>>(renew: impl Fn(Duration) -> F) {
+    let (mut calls, mut lease) = (FuturesUnordered::new(), LEASE_DURATION);
+    loop {
+        calls.push(renew(lease));
+        if tokio::time::timeout(lease / 2, calls.next()).await.is_ok() {
+            return;
+        }
+        lease = CLAIM_LEASE_MAX.min(lease * 2);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn unanswered_renewals_leave_no_gap_between_leases() {
+        for (busy_ms, calls) in [(10, 1), (240_000, 9)] {
+            let answered_at = Instant::now() + Duration::from_millis(busy_ms);
+            let expiries = Mutex::new(Vec::<Instant>::new());
+            let is_leased = || expiries.lock().last().is_none_or(|at| Instant::now() < *at);
+            renew_until_answered(|lease| {
+                assert!(is_leased());
+                expiries.lock().push(Instant::now() + lease);
+                tokio::time::sleep_until(answered_at)
+            })
+            .await;
+            assert!(is_leased());
+            assert_eq!(expiries.lock().len(), calls);
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_fresh_lease_is_believed_and_an_old_one_waits_for_its_renewal() {

@@ -4,6 +4,7 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use futures::future::join_all;
 use mailrook_pacing::Backoff;
 use mailrook_store_api::{
     JobReportWithDsn, PreparedMessage, StoreError,
@@ -22,6 +23,7 @@ use crate::{
     active_job::ActiveJob,
     commit::commit_reports,
     dispatcher::Dispatcher,
+    lease::renew_until_answered,
     message_jobs::MessageJobs,
     metrics::add,
     queue_journal,
@@ -245,15 +247,19 @@ impl ShardQueueWorker {
             }
             let begun = Instant::now();
             claims.sort_unstable();
+            let mut renewals = Vec::new();
             for some in claims.chunks(CLAIMS_MAX) {
-                self.renew_claims(some.to_vec()).await;
+                let some = some.to_vec();
+                let renew = move |lease: Duration| self.renew_claims(some.clone(), lease);
+                renewals.push(renew_until_answered(renew));
             }
+            join_all(renewals).await;
             tokio::time::sleep_until(begun + RENEWAL_INTERVAL).await;
         }
     }
 
-    async fn renew_claims(&self, claims: Vec<JobClaimId>) {
-        let lease_ms = crate::settings::LEASE_DURATION.as_millis() as u32;
+    async fn renew_claims(&self, claims: Vec<JobClaimId>, lease: Duration) {
+        let lease_ms = lease.as_millis() as u32;
         let (queue, client) = (&self.shared.queue, self.shared.client);
         let sent = Instant::now();
         let lost = match queue
