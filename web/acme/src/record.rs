@@ -9,6 +9,7 @@
 //! | `issued/ID` | [`IssuedRecord`] | yes |
 //! | `order/ID` | [`OrderRecord`] of a pending order | yes |
 //! | `next-key/ID` | [`NextKeyRecord`] | yes |
+//! | `withheld/ID/` and a hash of a certificate file | [`NextKeyRecord`] for the issued key, which it omits | |
 //! | `dns-01/ID` | list of each [`TxtRecord`] to clean up | |
 //! | `http-01/TOKEN` | response to an HTTP-01 challenge | |
 //! | `tls-alpn-01/NAME` | response to a TLS-ALPN-01 challenge | |
@@ -31,6 +32,7 @@ pub(crate) const CERTIFICATE: &str = "certificate/";
 pub(crate) const ISSUED: &str = "issued/";
 pub(crate) const ORDER: &str = "order/";
 pub(crate) const NEXT_KEY: &str = "next-key/";
+pub(crate) const WITHHELD: &str = "withheld/";
 pub(crate) const DNS_ANSWERS: &str = "dns-01/";
 pub(crate) const HTTP_ANSWER: &str = "http-01/";
 pub(crate) const TLS_ANSWER: &str = "tls-alpn-01/";
@@ -122,7 +124,7 @@ pub(crate) struct OrderRecord {
 }
 
 /// Key that waits for its TLSA record.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct NextKeyRecord {
     /// Private key, as PEM.
     pub key: String,

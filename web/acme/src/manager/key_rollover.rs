@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256, Sha512};
 use super::{CertificateManager, WantedCertificate};
 use crate::{
     StateError,
-    record::{self, ISSUED, IssuedRecord, NEXT_KEY, NextKeyRecord, RenewalRequest},
+    record::{self, ISSUED, IssuedRecord, NEXT_KEY, NextKeyRecord, RenewalRequest, WITHHELD},
 };
 
 const NEXT_KEY_LIFETIME: Duration = Duration::from_secs(400 * 86_400);
@@ -89,7 +89,7 @@ impl CertificateManager {
         Ok(OrderKey::Current(current))
     }
 
-    /// Returns the issued certificates that lack a TLSA record while the file in use has one, each
+    /// Returns the issued certificates that DANE senders may refuse in place of the file in use, each
     /// with the reason. Their keys may be older than the file, and so have had no rollover.
     pub(super) async fn withheld_certificates(
         &self,
@@ -98,22 +98,53 @@ impl CertificateManager {
         let mut withheld = BTreeMap::new();
         for wanted in wanted {
             let id = wanted.id.as_str();
-            let has_file = (wanted.names.iter()).any(|it| self.host.file_time_left(it).is_some());
-            if wanted.only_if_led_here || !has_file {
+            let file = (wanted.names.iter())
+                .find(|name| self.host.file_time_left(name).is_some())
+                .and_then(|name| self.host.served_certificate(name));
+            let Some(file) = file.filter(|_| !wanted.only_if_led_here) else {
                 continue;
-            }
+            };
             let Some(key) = self.current_key(id).await? else {
                 continue;
             };
             let check = self.check_tlsa(&wanted.names, &key).await?;
-            let was_withheld = self.known.lock().withheld.contains_key(id);
-            if let Some(reason) = check.obstacle
-                && (check.pins_current || check.is_incomplete && was_withheld)
-            {
+            // Nodes may have different files.
+            let entry = format!(
+                "{WITHHELD}{id}/{}",
+                &hex::encode(Sha256::digest(file))[..16]
+            );
+            if let Some(reason) = self.advance_takeover(&entry, check).await? {
                 withheld.insert(id.to_owned(), reason);
             }
         }
         Ok(withheld)
+    }
+
+    /// Applies a check to the takeover from a file. Returns the reason for which it still waits.
+    async fn advance_takeover(
+        &self,
+        entry: &str,
+        check: TlsaCheck,
+    ) -> Result<Option<String>, StateError> {
+        let stored = record::read::<NextKeyRecord>(&*self.state, entry).await?;
+        // A failed lookup alone starts no wait: the site may have no DANE, and the file may expire.
+        let must_wait = check.pins_current && check.obstacle.is_some();
+        let Some(mut next) = stored.or_else(|| must_wait.then(NextKeyRecord::default)) else {
+            return Ok(None);
+        };
+        let may_be_pinned = check.pins_current || check.is_incomplete;
+        let reason = advance(&mut next, check, Timestamp::now())
+            .err()
+            .filter(|_| may_be_pinned);
+        let saved = match reason.is_some() {
+            true => record::write(&*self.state, entry, &next, Some(NEXT_KEY_LIFETIME)).await,
+            false => self.state.put(entry, None, None).await,
+        };
+        // The other certificates must be installed even if the store refuses writes.
+        if let Err(error) = saved {
+            tracing::warn!(%error, "cannot save the state of a withheld certificate");
+        }
+        Ok(reason)
     }
 
     /// Requests a renewal for each new key that is ready, and notes why the others wait.

@@ -17,7 +17,10 @@ use super::{
     renewals::{HOST, HOUR, failure, pass, public_key},
     *,
 };
-use crate::{AcmeSettings, SharedState, record::TxtRecord};
+use crate::{
+    AcmeSettings, SharedState,
+    record::{self, NextKeyRecord, TxtRecord, WITHHELD},
+};
 
 const SECRET: &str = "c2VjcmV0IG9mIHRoZSB0ZXN0J3MgbmFtZSBzZXJ2ZXI=";
 
@@ -260,7 +263,19 @@ async fn pinned_file_outlasts_a_failed_lookup_and_a_stored_key() {
     pass(&node).await;
     assert_eq!(node.tls.chain(Some(HOST)), expired);
     site.add_requested_tlsa(&node).await;
-    node.manager.renew(None, false).await.unwrap();
-    pass(&node).await;
-    assert_ne!(node.tls.chain(Some(HOST)), expired);
+    // The zone's TTL is zero, so the test supplies a longer one, and then lets it pass.
+    let (entry, _) = site.entries.list(WITHHELD).await.unwrap().remove(0);
+    for (published, is_withheld) in [(None, true), (Some(0), false)] {
+        let wait = NextKeyRecord {
+            key: String::new(),
+            ttl_s: 3_600,
+            published,
+        };
+        record::write(&site.entries, &entry, &wait, None)
+            .await
+            .unwrap();
+        node.manager.renew(None, false).await.unwrap();
+        pass(&node).await;
+        assert_eq!(node.tls.chain(Some(HOST)) == expired, is_withheld);
+    }
 }
