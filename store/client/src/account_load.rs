@@ -44,7 +44,11 @@ pub struct AccountLoad {
 
 /// Load of all accounts, as caused by this process.
 #[derive(Default)]
-pub(crate) struct AccountLoadTracker(Mutex<HashMap<AccountId, DecayingCount>>);
+pub(crate) struct AccountLoadTracker {
+    counts: Mutex<HashMap<AccountId, DecayingCount>>,
+    /// Last request of the two accounts that were active last, the later one first.
+    latest: Mutex<[Option<(AccountId, Instant)>; 2]>,
+}
 
 /// Decaying number of requests, as of the moment `at`.
 struct DecayingCount {
@@ -71,9 +75,24 @@ impl AccountLoadTracker {
         self.count(account, shard, bytes as f64 / REQUEST_BYTES as f64);
     }
 
+    /// True if no other account has made a request within `span`.
+    pub(crate) fn is_alone(&self, account: AccountId, span: Duration) -> bool {
+        let latest = *self.latest.lock();
+        (latest.into_iter().flatten()).all(|(active, at)| active == account || at.elapsed() >= span)
+    }
+
+    fn record_activity(&self, account: AccountId, now: Instant) {
+        let mut latest = self.latest.lock();
+        let previous = latest[0].replace((account, now));
+        if previous.is_some_and(|(active, _)| active != account) {
+            latest[1] = previous;
+        }
+    }
+
     fn count(&self, account: AccountId, shard: ShardId, requests: f64) {
         let now = Instant::now();
-        let mut counts = self.0.lock();
+        self.record_activity(account, now);
+        let mut counts = self.counts.lock();
         if counts.len() >= ACCOUNTS_MAX && !counts.contains_key(&account) {
             forget_least(&mut counts, now);
         }
@@ -94,7 +113,7 @@ impl AccountLoadTracker {
         let now = Instant::now();
         // At a steady rate the decaying count is the hourly rate times this.
         let mean_hours = LOAD_HALF_LIFE.as_secs_f64() / LN_2 / 3600.0;
-        let counts = self.0.lock();
+        let counts = self.counts.lock();
         let loads = counts.iter().map(|(account, count)| AccountLoad {
             account: *account,
             shard: count.shard,
@@ -194,11 +213,24 @@ mod tests {
                 loads.record_request(AccountId(account), HERE, 0);
             }
         }
-        let count = loads.0.lock().len();
+        let count = loads.counts.lock().len();
         assert!(
             (ACCOUNTS_MAX / 2..=ACCOUNTS_MAX).contains(&count),
             "{count}"
         );
         assert!((0..100).all(|account| rate(&loads, account).is_some()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn account_is_alone_once_the_others_are_quiet() {
+        let (loads, span) = (AccountLoadTracker::default(), Duration::from_secs(1));
+        let alone = || [1, 2].map(|id| loads.is_alone(AccountId(id), span));
+        for id in [2, 1, 1, 1] {
+            loads.record_request(AccountId(id), HERE, 0);
+        }
+        assert_eq!(alone(), [false, false]);
+        tokio::time::advance(span).await;
+        loads.record_request(AccountId(1), HERE, 0);
+        assert_eq!(alone(), [true, false]);
     }
 }

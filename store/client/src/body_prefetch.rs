@@ -2,7 +2,8 @@
 //!
 //! While the bytes are cached, a download has one thread at a time, which reads a whole batch. While
 //! reads wait for the disk, each range gets a thread of its own. A batch is decoded in a turn of the
-//! bulk pool, after its reads have released the store.
+//! bulk pool, after its reads have released the store. On an otherwise idle server, further batches
+//! run on [`SpareCores`].
 
 mod disk_slots;
 
@@ -14,7 +15,11 @@ use mailrook_cluster::{ConsensusGroup, GroupError};
 use mailrook_mailbox::{LoadedChunk, load_body_range};
 use mailrook_store_api::{BodyPrefetcher, decode_body_range};
 use mailrook_types::{AccountId, ShardId};
-use tokio::{sync::oneshot, task::JoinSet, time::timeout};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore, oneshot},
+    task::JoinSet,
+    time::timeout,
+};
 
 pub(crate) use self::disk_slots::DiskSlots;
 use self::disk_slots::{AccountSlots, ReadTimer};
@@ -27,6 +32,19 @@ use crate::{
 /// Wait for the bulk pool after which a batch, about a millisecond of work, is decoded on a runtime
 /// worker. The search of one huge message can occupy the pool's only thread for seconds.
 const POOL_WAIT_MAX: Duration = Duration::from_millis(50);
+
+/// Time without requests of other accounts after which a download may use [`SpareCores`].
+const QUIET_TIME_MIN: Duration = Duration::from_secs(1);
+
+/// Cores outside the bulk pool. Each is lent for one batch, so other accounts soon have them back.
+pub(crate) struct SpareCores(Arc<Semaphore>);
+
+impl Default for SpareCores {
+    fn default() -> SpareCores {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        SpareCores(Arc::new(Semaphore::new(cores / 2)))
+    }
+}
 
 /// Stored bytes of consecutive ranges; `None` for a read that has failed.
 type StoredRanges = Vec<Option<Vec<LoadedChunk>>>;
@@ -109,17 +127,20 @@ impl Batch {
         if let Some(previous) = previous {
             let _closed = previous.await;
         }
+        let mut spare_core = self.borrow_spare_core();
+        let next = spare_core.is_none().then_some(next);
         let mut reads: Vec<BoxFuture<'static, Result<StoredRanges, GroupError>>> = Vec::new();
         let mut at = 0;
         while at < self.ranges.len() {
             let slot = self.slots.acquire().await;
-            let batch = Arc::clone(&self);
+            let (batch, core) = (Arc::clone(&self), spare_core.take());
             if self.slots.is_disk_bound() {
                 reads.push(start(slot, move || batch.read(at..at + 1)));
                 at += 1;
                 continue;
             }
-            match start(slot, move || batch.read_sequentially(at)).await? {
+            let has_core = core.is_some();
+            match start((slot, core), move || batch.read_sequentially(at, has_core)).await? {
                 SequentialRead::Decoded(bodies) => return Ok(bodies),
                 SequentialRead::Stored(stored) => {
                     at += stored.len();
@@ -127,7 +148,7 @@ impl Batch {
                 }
             }
         }
-        let _next = (!self.slots.is_disk_bound()).then_some(next);
+        let _next = next.filter(|_| !self.slots.is_disk_bound());
         let mut stored = Vec::with_capacity(at);
         for read in reads {
             stored.extend(read.await?);
@@ -140,15 +161,36 @@ impl Batch {
         }
     }
 
-    /// Reads from range `first` on. If that completes the batch and the bulk pool has room, also
-    /// decodes it, which saves two thread switches. This call blocks.
-    fn read_sequentially(&self, first: usize) -> Result<SequentialRead, GroupError> {
+    /// Takes a spare core if nobody else needs it. A replica with peers also works for their
+    /// sessions, which this process does not count.
+    fn borrow_spare_core(&self) -> Option<OwnedSemaphorePermit> {
+        let inner = &self.client.inner;
+        let is_idle = !self.slots.is_disk_bound()
+            && inner.loads.is_alone(self.account, QUIET_TIME_MIN)
+            && self.replica.status().voters.len() == 1;
+        if !is_idle {
+            return None;
+        }
+        Arc::clone(&inner.spare_cores.0).try_acquire_owned().ok()
+    }
+
+    /// Reads from range `first` on. If that completes the batch, also decodes it on its spare core
+    /// or in a free turn of the bulk pool, which saves two thread switches. This call blocks.
+    fn read_sequentially(
+        &self,
+        first: usize,
+        has_core: bool,
+    ) -> Result<SequentialRead, GroupError> {
         let stored = self.read(first..self.ranges.len())?;
-        let pool = &self.client.inner.bulk_pool;
-        if stored.len() == self.ranges.len()
-            && let Some(_turn) = pool.turn(self.account, self.raw_len()).now_or_never()
-        {
-            return Ok(SequentialRead::Decoded(self.decode(stored)));
+        if stored.len() == self.ranges.len() {
+            let pool = &self.client.inner.bulk_pool;
+            let turn = match has_core {
+                true => None,
+                false => pool.turn(self.account, self.raw_len()).now_or_never(),
+            };
+            if has_core || turn.is_some() {
+                return Ok(SequentialRead::Decoded(self.decode(stored)));
+            }
         }
         Ok(SequentialRead::Stored(stored))
     }

@@ -19,7 +19,7 @@ use tokio::sync::OnceCell;
 use crate::{
     account_load::AccountLoadTracker,
     account_placement::AccountPlacementCache,
-    body_prefetch::DiskSlots,
+    body_prefetch::{DiskSlots, SpareCores},
     confirmation_queue::ConfirmationQueue,
     directory_leases::DirectoryLeases,
     email_index::EmailIndexQueue,
@@ -84,6 +84,7 @@ pub(crate) struct Inner {
     pub(crate) memory_pool: MemoryPool,
     pub(crate) bulk_pool: BulkPool,
     pub(crate) prefetch_slots: DiskSlots,
+    pub(crate) spare_cores: SpareCores,
 }
 
 impl StoreClient {
@@ -134,6 +135,7 @@ impl StoreClient {
                 memory_pool: MemoryPool::default(),
                 bulk_pool: BulkPool::default(),
                 prefetch_slots: DiskSlots::default(),
+                spare_cores: SpareCores::default(),
                 search_index: SearchIndex::default(),
                 word_index: WordIndexLink::default(),
             }),

@@ -181,3 +181,23 @@ async fn range_read_loads_only_the_parts_that_it_touches() {
         assert_eq!(disk.take_reads(), chunks + parts, "{start}..{end}");
     }
 }
+
+#[tokio::test]
+async fn download_on_an_idle_server_reads_two_batches_at_once() {
+    if thread::available_parallelism().unwrap().get() == 1 {
+        // No core is spare.
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let (node, disk) = (open(dir.path()).await, Disk::new());
+    let client = meddled_client(&node, StoreClientOptions::default(), || disk.clone()).await;
+    let (account, message) = store_message(&client, "X: 1\r\nX: 2\r\n").await;
+    // The disk holds the next read until one more has begun.
+    disk.counts.lock().slow_reads = PROBES_MAX + IN_FLIGHT_MIN - 2;
+    let mut download = client.body_prefetcher(account).unwrap();
+    let [first, second] =
+        [0..4, 6..10].map(|range| download.start(vec![(message.hash(), range)]).unwrap());
+    assert_eq!(first.await[0], "X: 1");
+    assert_eq!(second.await[0], "X: 2");
+    assert!(!disk.counts.lock().has_starved);
+}
