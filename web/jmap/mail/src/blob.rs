@@ -52,13 +52,25 @@ enum BlobContent {
     },
 }
 
+/// Bytes that stay charged until their last slice is dropped.
+struct ChargedBytes {
+    bytes: Bytes,
+    _memory: Reservation,
+}
+
+impl AsRef<[u8]> for ChargedBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
 impl MailMethods {
     /// Finds a blob in the user's own account. Blobs of other accounts are not found.
     ///
     /// # Errors
     /// Fails if the store is unavailable.
     pub async fn find_blob(&self, account: AccountId, id: &Id) -> Result<Option<Blob>, StoreError> {
-        self.open_own(account).find_blob(id).await
+        self.open_own(account).find_charged_blob(id).await
     }
 
     /// Finds a blob in another user's account, if `user` may read it.
@@ -72,7 +84,7 @@ impl MailMethods {
         id: &Id,
     ) -> Result<Option<Blob>, StoreError> {
         match self.open_shared(user, owner).await? {
-            Some(account) => account.find_blob(id).await,
+            Some(account) => account.find_charged_blob(id).await,
             None => Ok(None),
         }
     }
@@ -111,6 +123,29 @@ impl MailAccount<'_> {
             None => None,
         };
         Ok(size.unwrap_or(0))
+    }
+
+    /// Like [`MailAccount::find_blob`], for a caller that has reserved no memory.
+    async fn find_charged_blob(&self, id: &Id) -> Result<Option<Blob>, StoreError> {
+        let is_streamed = BlobId::parse(id)
+            .is_none_or(|id| matches!(id.source, BlobSource::Message(_)) && id.parts.len() <= 1);
+        if is_streamed {
+            return self.find_blob(id).await;
+        }
+        let size = self.blob_source_size(id).await?;
+        let reading = self.reserve_memory(size).await?;
+        let mut blob = self.find_blob(id).await?;
+        drop(reading);
+        if let Some(BlobContent::Memory(bytes)) = blob.as_mut().map(|blob| &mut blob.content) {
+            let pool = self.methods.store.memory_pool();
+            let owner = ResourceOwner::Account(self.uploader().0);
+            let memory = pool.charge(MemoryUse::Jmap, owner, bytes.len() as u64);
+            *bytes = Bytes::from_owner(ChargedBytes {
+                bytes: bytes.clone(),
+                _memory: memory,
+            });
+        }
+        Ok(blob)
     }
 
     /// Finds one of the user's uploads, or a message or part that the user can read.

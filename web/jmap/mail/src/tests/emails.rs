@@ -525,3 +525,15 @@ async fn destroy_only_in_spares_an_email_in_another_mailbox() {
     let response = rig.call("Email/set", destroy).await.unwrap();
     assert_eq!(response["destroyed"], json!([ids[1]]));
 }
+
+#[tokio::test]
+async fn download_of_a_nested_part_is_charged_until_it_ends() {
+    let rig = Rig::new().await;
+    let id = mailrook_jmap::Id::parse(&format!("{}-3-1", add(&rig).await)).unwrap();
+    let used = || rig.methods.store.memory_pool().usage().used;
+    let found = rig.methods.find_blob(mailrook_types::AccountId(1), &id);
+    let download = found.await.unwrap().unwrap().into_stream();
+    assert!(used() > 0);
+    drop(download);
+    assert_eq!(used(), 0);
+}
