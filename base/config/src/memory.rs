@@ -1,6 +1,6 @@
 //! Table `[memory]`, and the comparison of the budget with what the other settings need.
 
-use mailrook_sizing::{MemoryLimit, MemoryShare};
+use mailrook_sizing::{MemoryLimit, MemoryShare, spam_model_excess};
 use mailrook_types::{NodeRole, message_memory::pool_memory_min};
 use serde::Serialize;
 
@@ -45,10 +45,14 @@ pub(crate) fn message_share(budget: u64, size_max: ByteSize) -> ByteSize {
     ByteSize(MemoryShare::Messages.of(budget).max(needed))
 }
 
-/// Most memory for caches and buffers that leaves room for the rest of the process. It is above the
-/// default budget, because all caches are rarely full at once.
+/// Most memory for caches and buffers that leaves room for the rest of the process, including spam
+/// models. It is above the default budget, because all caches are rarely full at once.
 fn tolerated(limit: MemoryLimit) -> u64 {
-    limit.bytes / 4 * 3
+    let room = limit.bytes / 4 * 3;
+    // A machine of 512 MiB reports less, and cannot lower its budget.
+    let budget_min: u64 = MemoryShare::ALL.iter().map(|share| share.of(0)).sum();
+    room.saturating_sub(spam_model_excess(limit.default_budget()))
+        .max(room.min(budget_min))
 }
 
 /// Largest size limit, in whole MB, that fits the share of `budget` for messages.
@@ -119,7 +123,9 @@ impl Config {
             if total <= tolerated(limit) {
                 return limit.bytes;
             }
-            limit.bytes = (total.div_ceil(3) * 4).next_multiple_of(128 * MIB);
+            limit.bytes = (total.div_ceil(3) * 4)
+                .max(limit.bytes + 1)
+                .next_multiple_of(128 * MIB);
         }
     }
 
@@ -267,6 +273,16 @@ mod tests {
             "give the node 768 MiB of memory, or lower memory.budget to 320MiB"
         );
         assert_eq!(config.memory_warning_under(limit(768)), None);
+    }
+
+    #[test]
+    fn budget_must_leave_room_for_the_spam_models() {
+        assert_eq!(node(512, "").memory_warning_under(limit(460)), None);
+        let (_, remedy) = node(608, "").memory_warning_under(limit(512)).unwrap();
+        assert_eq!(
+            remedy,
+            "give the node 640 MiB of memory, or lower memory.budget to 320MiB"
+        );
     }
 
     #[test]

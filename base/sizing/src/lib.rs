@@ -10,4 +10,6 @@ mod limit;
 mod share;
 
 pub use limit::{LimitSource, MemoryLimit};
-pub use share::{MemoryShare, extraction_bytes, install_budget};
+pub use share::{
+    MemoryShare, PERSONAL_MODELS_BYTES_MIN, extraction_bytes, install_budget, spam_model_excess,
+};

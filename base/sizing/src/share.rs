@@ -21,6 +21,18 @@ pub fn extraction_bytes() -> u64 {
     (MemoryShare::Messages.bytes() / 3).clamp(64 << 20, 256 << 20)
 }
 
+/// Least capacity of the cache of personal spam models: four full ones. A miss costs a load and a
+/// fit, which a small machine can afford even less than the memory.
+pub const PERSONAL_MODELS_BYTES_MIN: u64 = 12 << 20;
+
+/// Size of the site's spam model when full. It is the same on all nodes, which must agree on scores.
+const SITE_MODEL_BYTES: u64 = 35 << 20;
+
+/// Memory that spam models can take beyond their share of `budget`, in bytes.
+pub fn spam_model_excess(budget: u64) -> u64 {
+    SITE_MODEL_BYTES + PERSONAL_MODELS_BYTES_MIN.saturating_sub(MemoryShare::BayesModels.of(budget))
+}
+
 struct Rule {
     min_mib: u64,
     per_mille: u64,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mailrook_cache::Cache;
 use mailrook_filter_tokens::MessageTokens;
-use mailrook_sizing::MemoryShare;
+use mailrook_sizing::{MemoryShare, PERSONAL_MODELS_BYTES_MIN};
 use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::{AccountId, BlobHash, TrainingLabel};
 use tokio::time::Instant;
@@ -18,10 +18,6 @@ use crate::{
 
 /// Cache weight of an empty user model, in bytes.
 const USER_BYTES_MIN: usize = 512;
-
-/// Least capacity of the cache: four full personal models. A miss costs a load and a fit, which a
-/// small machine can afford even less than the memory.
-const USERS_BYTES_MIN: u64 = 12 << 20;
 
 /// Bayes classifier. All sessions of a process share one cached copy of each model.
 pub struct JunkClassifier {
@@ -57,11 +53,15 @@ impl JunkClassifier {
             sinks: Default::default(),
             users: Cache::builder()
                 .weigher(weight)
-                .max_capacity(MemoryShare::BayesModels.bytes().max(USERS_BYTES_MIN))
+                .max_capacity(
+                    MemoryShare::BayesModels
+                        .bytes()
+                        .max(PERSONAL_MODELS_BYTES_MIN),
+                )
                 .max_entry_weight(
                     MemoryShare::BayesModels
                         .entry_bytes_max()
-                        .max(USERS_BYTES_MIN),
+                        .max(PERSONAL_MODELS_BYTES_MIN),
                 )
                 .build(),
         })
