@@ -1,10 +1,11 @@
 /** State of the signed-in client: navigation, notices and questions. The entry point for commands. */
+
 import { computed, effect, signal } from "@preact/signals";
 import { BulkJobs } from "./bulk-jobs.ts";
 import { Commands, UNDO_MS } from "./commands.ts";
 import { failureReason } from "./failure-reason.ts";
 import { type Connection, MethodError } from "./jmap/connection.ts";
-import { fetchAnswer, isSignedOut, SignedOut } from "./jmap/http.ts";
+import { isSignedOut, SignedOut } from "./jmap/http.ts";
 import { Canceled, type Outbox } from "./jmap/outbox.ts";
 import { NO_STORAGE } from "./jmap/storage.ts";
 import type {
@@ -19,7 +20,6 @@ import type {
 } from "./jmap/types.ts";
 import type { EmailChange } from "./mail/changes.ts";
 import { Filters } from "./mail/filters.ts";
-import { forgetImageSenders } from "./mail/image-senders.ts";
 import { MergedList } from "./mail/merged-list.ts";
 import { MessageList, type Rows } from "./mail/message-list.ts";
 import type { Rule } from "./mail/rule-script.ts";
@@ -27,11 +27,12 @@ import { settings } from "./mail/settings.ts";
 import { SharedAccounts } from "./mail/shared-accounts.ts";
 import type { SortOrder } from "./mail/sort-order.ts";
 import { MailStore } from "./mail/store.ts";
-import { removeSnapshot, type Snapshot } from "./offline/snapshot.ts";
+import type { Snapshot } from "./offline/snapshot.ts";
 import { hashOf, type Route, routeOf, STARRED, START, showRoute } from "./route.ts";
 import { Selection } from "./selection.ts";
+import { vault } from "./session/vault.ts";
 import { t } from "./texts/index.ts";
-import { lazyChunk, requireLazyChunk } from "./ui/lazy-loader.ts";
+import { lazyChunk } from "./ui/lazy-loader.ts";
 
 export interface Question {
   title: string;
@@ -175,7 +176,7 @@ export class App {
     private readonly snapshot: Snapshot | null,
   ) {
     const open = (account: Connection) => {
-      const storage = account === connection ? localStorage : NO_STORAGE;
+      const storage = account === connection ? vault : NO_STORAGE;
       const store = new MailStore(account, outbox, (error) => this.reportFailure(error), storage);
       store.onChanged = () => this.sync();
       return store;
@@ -199,7 +200,7 @@ export class App {
 
   /** True in a folder whose rows show their recipients. */
   get isOutgoing(): boolean {
-    return ["sent", "drafts"].includes(this.mailbox.value?.role ?? "") && !this.route.value.search;
+    return ["sent", "drafts", "scheduled"].includes(this.mailbox.value?.role ?? "") && !this.route.value.search;
   }
 
   get rows(): Rows | null {
@@ -288,19 +289,11 @@ export class App {
     this.outbox.close();
   }
 
-  async signOut(): Promise<void> {
-    if (!(await (await requireLazyChunk()).composersOf(this).prepareSignOut())) return;
+  /** Gets all pending changes to the server. Resolves to false if a message was refused. */
+  async settle(): Promise<boolean> {
+    const isAccepted = (await lazyChunk.peek()?.composersOf(this).settle()) ?? true;
     await this.outbox.finish();
-    // After single sign-on, the server names the page that signs the user out at the identity provider.
-    const next: { location: string } | null = await fetchAnswer("/auth/logout", { method: "POST" })
-      .then((response) => response.json())
-      .catch(() => null);
-    // Leave no account data on the screen or in browser storage.
-    this.stop();
-    this.store.forget();
-    forgetImageSenders(this.connection.session.username);
-    await removeSnapshot().catch(() => {});
-    location.replace(next?.location ?? "./");
+    return isAccepted;
   }
 
   /** Applies a pushed change to the accounts that are not shown; null means that changes may have been missed. */

@@ -2,6 +2,7 @@
  * The user's commands on mail. Loaded emails change at once, with undo; the rest of a whole list follows in a job.
  * A command without `emails` applies to the selection, or else to the open conversation.
  */
+import { BURST_MS, UndoBurst } from "./undo-burst.ts";
 import { batch } from "@preact/signals";
 import type { App } from "./app.ts";
 import type { EmptiedFolder } from "./bulk-jobs.ts";
@@ -30,7 +31,11 @@ interface Targets {
 }
 
 export class Commands {
-  constructor(private readonly app: App) {}
+  private readonly burst: UndoBurst;
+
+  constructor(private readonly app: App) {
+this.burst = new UndoBurst(app);
+}
 
   /** False if the owner of a shared account does not allow it. */
   may(need: Need, emails?: EmailSummary[], shown = this.app.shown): boolean {
@@ -44,7 +49,7 @@ export class Commands {
 
   /** True if {@link file} can put the listed mail into this folder. */
   accepts(store: MailStore, { id, role }: Mailbox, emails?: EmailSummary[]): boolean {
-    if (role === "drafts" || !store.mayIn("mayAddItems", id)) return false;
+    if (role === "drafts" || role === "scheduled" || !store.mayIn("mayAddItems", id)) return false;
     if (store !== this.app.shown) return true;
     return id !== this.app.list.peek()?.query.mailboxId && this.may("mayRemoveItems", emails);
   }
@@ -227,19 +232,23 @@ export class Commands {
     if (changes.size === 0 && !bulk) return;
     const store = app.shown;
     const inverse = store.inverseOf(changes);
+    // Moving a scheduled message cancels it, and moving it back would not schedule it again.
+    const canceled = emails.filter((email) => moves && store.isScheduled(email) && inverse.delete(email.id));
     const origin = app.route.peek();
     const undo = () =>
       batch(() => {
         store.change(inverse);
-        this.returnMoved(origin);
+if (moves) this.returnMoved(origin);
+else app.go(origin);
       });
     batch(() => {
       const next = bulk ? "" : moves ? this.nextAfter([...changes.keys()]) : null;
       store.change(changes);
       if (moves) this.leaveMoved(next);
       if (bulk) app.jobs.start({ ...bulk, store, plan, text: text ?? "", undoLoaded: undo });
-      else if (text) app.notify(text, undo);
+      else if (text) this.burst.offer(text, undo);
     });
+    if (canceled.length > 0 && !store.isShared) lazyChunk.peek()?.cancelMoved(app, canceled);
   }
 
   private destroy(emails: EmailSummary[], trash: Mailbox): void {
@@ -250,15 +259,16 @@ export class Commands {
     const origin = this.app.route.peek();
     const outboxId = newId();
     const next = this.nextAfter(emails.map((email) => email.id));
-    if (destroyed.length > 0) store.destroy(destroyed, UNDO_MS, outboxId, trash.id);
+    if (destroyed.length > 0) store.destroy(destroyed, UNDO_MS + BURST_MS, outboxId, trash.id);
     if (leaving.size > 0) store.change(leaving);
     this.leaveMoved(next);
-    this.app.notify(t("deletedForever"), () => {
+    const undo = () => {
       store.outbox.cancel(outboxId);
       if (inverse.size > 0) store.change(inverse);
       // The store rolls the change back once the outbox has notified it.
       queueMicrotask(() => this.returnMoved(origin));
-    });
+    };
+this.burst.offer(t("deletedForever"), undo, true);
   }
 
   /** This may be too large to undo, so the user confirms first. */

@@ -12,6 +12,18 @@ export interface Session {
   capabilities: Record<string, unknown>;
   accounts: Record<Id, { name: string; isPersonal: boolean; isReadOnly: boolean; accountCapabilities: object }>;
   primaryAccounts: Record<string, Id>;
+  /** Missing if a node of version 0.3.0 has answered. */
+  mailrookBrowser?: BrowserFacts;
+}
+
+/** The browser's session at the server. */
+export interface BrowserFacts {
+  /** True without "Stay signed in". */
+  isTemporary: boolean;
+  idleSeconds: number;
+  idleTimeoutSeconds: number;
+  /** The account's key for browser storage, in base64. */
+  storageKey: string;
 }
 
 export interface CoreCapability {
@@ -21,7 +33,8 @@ export interface CoreCapability {
   maxObjectsInSet: number;
 }
 
-export type MailboxRole = "inbox" | "archive" | "drafts" | "sent" | "junk" | "trash" | "flagged" | "important" | "all";
+export type MailboxRole =
+  "inbox" | "archive" | "drafts" | "scheduled" | "sent" | "junk" | "trash" | "flagged" | "important" | "all";
 
 export interface Mailbox {
   id: Id;

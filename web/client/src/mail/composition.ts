@@ -12,9 +12,9 @@ import type { Email, GetResponse, Id, Identity } from "../jmap/types.ts";
 import { attachmentBytesMax } from "./account-limits.ts";
 import { parseAddresses, withoutDuplicates } from "./addresses.ts";
 import { patchOf } from "./changes.ts";
-import { type Attachment, type Draft, emailOf, type Picture, type SentText, withQuote } from "./drafts.ts";
+import { type Attachment, type Draft, emailOf, fileOf, type Picture, type SentText, withQuote } from "./drafts.ts";
 import type { LocalDrafts } from "./local-drafts.ts";
-import { cancelScheduled, loadScheduled } from "./scheduled.ts";
+import { cancelScheduled, loadScheduled, waitingMailbox } from "./scheduled.ts";
 import { copyToTeam, markOriginal, removeTeamCopy } from "./sent-mail.ts";
 import type { MailStore } from "./store.ts";
 import {
@@ -25,6 +25,7 @@ import {
   Submission,
   type SubmissionPlan,
 } from "./submission.ts";
+import { saveTemplate } from "./templates.ts";
 
 const SAVE_DELAY_MS = 2_000;
 
@@ -106,11 +107,6 @@ export class FileTooLarge extends Error {
 
 /** Another tab or client has replaced, sent or deleted the draft. */
 export class DraftSuperseded extends Error {}
-
-function fileOf({ name, data }: Picture): File {
-  const bytes = Uint8Array.from(atob(data.slice(data.indexOf(",") + 1)), (character) => character.charCodeAt(0));
-  return new File([bytes], name, { type: data.slice("data:".length, data.indexOf(";")) });
-}
 
 export class Composition {
   readonly draft: Signal<Draft>;
@@ -345,6 +341,22 @@ export class Composition {
     return this.saving;
   }
 
+  /** Resolves to false if the user has written on meanwhile. Saves wait, as they delete the blobs that this uses. */
+  async saveAsTemplate(): Promise<boolean> {
+    this.commitTyped();
+    // Only a save uploads missing pictures, and makes the draft independent of an edited template.
+    this.change({});
+    const saved = this.save().then(async () => {
+      const draft = this.current;
+      const templateId = await saveTemplate(this.store, draft, this.sentText);
+      const isCurrent = draft === this.current && !this.hasLocalInput;
+      if (draft.templateId) this.draft.value = { ...this.current, templateId };
+      return isCurrent;
+    });
+    this.saving = Promise.allSettled([saved]).then(() => {});
+    return saved;
+  }
+
   private async saveChanges(mayRetry = true): Promise<void> {
     await this.quoting?.catch(() => {});
     if (this.saveState.value !== "changed" || this.isDiscarded) return;
@@ -551,8 +563,9 @@ export class Composition {
     if (!identity) throw new MethodError("forbiddenMailFrom");
     if (!draftId) throw new MethodError("serverFail");
     const [drafts, sent] = [await store.roleMailbox("drafts"), await store.roleMailbox("sent")];
+    const filed = order.sendAt ? await waitingMailbox(store) : sent;
     const asDraft = (isDraft: boolean) =>
-      patchOf({ keywords: { $draft: isDraft }, mailboxIds: { [drafts.id]: isDraft, [sent.id]: !isDraft } });
+      patchOf({ keywords: { $draft: isDraft }, mailboxIds: { [drafts.id]: isDraft, [filed.id]: !isDraft } });
     return {
       identity: { ...identity, email: from?.email ?? identity.email },
       recipients: [...to, ...cc, ...bcc],
@@ -592,7 +605,7 @@ export class Composition {
   }
 
   /** Drops all that the server does not have yet. */
-  abandon(): Promise<void> {
+  private abandon(): Promise<void> {
     this.isDiscarded = true;
     this.sending = null;
     clearTimeout(this.timer);

@@ -1,6 +1,6 @@
 /** Drafts of new messages, replies and forwards, and their JMAP representation. */
 import type { BodyPart, Email, EmailAddress, Id, Identity } from "../jmap/types.ts";
-import { isSameAddress, withoutDuplicates } from "./addresses.ts";
+import { formatAddress, isRecipient, isSameAddress, withoutDuplicates } from "./addresses.ts";
 import { fileName } from "./file-names.ts";
 import { toFlowed } from "./flowed-writer.ts";
 
@@ -61,6 +61,8 @@ export interface Draft {
   threadId: Id | null;
   /** The shared account that holds `origin` and `threadId`. The draft itself is always in the user's own. */
   sharedAccountId?: Id;
+  /** The template that "Save as template" replaces. */
+  templateId?: Id;
 }
 
 export function senderOf(identity: Identity | undefined): Pick<Draft, "identityId" | "from" | "replyTo"> {
@@ -188,6 +190,11 @@ export function isLogo(cid: string | null | undefined): boolean {
   return cid?.startsWith(LOGO_PREFIX) ?? false;
 }
 
+export function fileOf({ name, data }: Picture): File {
+  const bytes = Uint8Array.from(atob(data.slice(data.indexOf(",") + 1)), (character) => character.charCodeAt(0));
+  return new File([bytes], name, { type: data.slice("data:".length, data.indexOf(";")) });
+}
+
 export function attachmentOf(part: BodyPart, cid: string | null): Attachment {
   const { blobId, size, charset, content } = part;
   // An invalid type is reported as text/plain (RFC 2045 §5.2), whose line ends the recipient's client may convert.
@@ -233,6 +240,17 @@ function keptHeaders({ headers = [] }: Email): Draft["headers"] {
   return kept;
 }
 
+/** Stands in for an incomplete address, which a header field can hold only as a name (RFC 2606 §2). */
+const INCOMPLETE = "incomplete@address.invalid";
+
+function savedRecipient(address: EmailAddress): EmailAddress {
+  return isRecipient(address.email) ? address : { name: formatAddress(address), email: INCOMPLETE };
+}
+
+function typedRecipient(address: EmailAddress): EmailAddress {
+  return address.email === INCOMPLETE ? { name: null, email: address.name ?? "" } : address;
+}
+
 /** Converts a saved draft for further editing. */
 export function continued(email: Email, html: string, attachments: Attachment[], identities: Identity[]): Draft {
   const from = email.from?.[0];
@@ -245,9 +263,9 @@ export function continued(email: Email, html: string, attachments: Attachment[],
     ...(from && { from }),
     replyTo: email.replyTo,
     headers: keptHeaders(email),
-    to: email.to ?? [],
-    cc: email.cc ?? [],
-    bcc: email.bcc ?? [],
+    to: email.to?.map(typedRecipient) ?? [],
+    cc: email.cc?.map(typedRecipient) ?? [],
+    bcc: email.bcc?.map(typedRecipient) ?? [],
     subject: email.subject ?? "",
     html,
     attachments,
@@ -287,7 +305,7 @@ function bodyOf({ text }: Draft, sent: SentText): object {
 
 /** The Email object that creates a draft (RFC 8621 §4.6). */
 export function emailOf(draft: Draft, sent: SentText, mailboxId: Id, date = new Date()): object {
-  const orNull = (addresses: EmailAddress[]) => (addresses.length > 0 ? addresses : null);
+  const orNull = (addresses: EmailAddress[]) => (addresses.length > 0 ? addresses.map(savedRecipient) : null);
   return {
     mailboxIds: { [mailboxId]: true },
     keywords: { $draft: true, $seen: true },

@@ -7,6 +7,9 @@ import { type MailStore, SUMMARY_PROPERTIES } from "./store.ts";
 
 const PAGE_ROWS = 40;
 
+/** An undo restores the rows of this many commands at once. Those of earlier ones return with the next refresh. */
+const REMOVALS_KEPT = 50;
+
 /** In an account with fewer emails, counting a folder's rows takes no longer than a second request. */
 const LARGE_ACCOUNT_EMAILS = 10_000;
 
@@ -52,7 +55,7 @@ export class MessageList implements Rows {
   state = "";
   private ids: (Id | undefined)[] = [];
   private readonly freshPages = new Set<number>();
-  private withdrawn: { row: number; id: Id }[] = [];
+  private withdrawn: { row: number; id: Id }[][] = [];
   private firstRow = 0;
   private lastRow = 0;
   private generation = 0;
@@ -136,9 +139,10 @@ export class MessageList implements Rows {
     if (!email) return [];
     if (!this.query.isByThread) return [email];
     const mailboxId = this.mailboxOf(id);
-    // A draft is affected only if it is the match.
+    // A draft or a scheduled message is affected only if it is the match.
     const isInResult = (member: EmailSummary) =>
-      member === email || (this.store.isInConversation(member, null) && !this.store.isEditable(member));
+      member === email ||
+      (this.store.isInConversation(member, null) && !this.store.isEditable(member) && !this.store.isScheduled(member));
     const members = this.store.threadEmails(email.threadId);
     const own = members.filter((member) => (mailboxId ? mailboxId in member.mailboxIds : isInResult(member)));
     return own.length > 0 ? own : [email];
@@ -181,16 +185,17 @@ export class MessageList implements Rows {
   /** Removes the rows whose emails have left the mailbox. */
   withdrawMoved(): void {
     if (this.total.value === null) return;
-    this.withdrawn = [];
+    const rows: { row: number; id: Id }[] = [];
+    this.withdrawn = [...this.withdrawn, rows].slice(-REMOVALS_KEPT);
     // Responses in flight do not reflect the removal.
     this.generation += 1;
     for (let row = this.ids.length - 1; row >= 0; row -= 1) {
       const id = this.ids[row];
       if (id === undefined || this.isListed(id)) continue;
       this.ids.splice(row, 1);
-      this.withdrawn.unshift({ row, id });
+      rows.unshift({ row, id });
     }
-    this.total.value -= this.withdrawn.length;
+    this.total.value -= rows.length;
     this.store.revision.value += 1;
   }
 
@@ -198,9 +203,8 @@ export class MessageList implements Rows {
   returnMoved(): void {
     if (this.total.value === null) return;
     this.generation += 1;
-    const returned = this.withdrawn.filter(({ id }) => this.isListed(id) && !this.ids.includes(id));
+    const returned = (this.withdrawn.pop() ?? []).filter(({ id }) => this.isListed(id) && !this.ids.includes(id));
     for (const { row, id } of returned) this.ids.splice(row, 0, id);
-    this.withdrawn = [];
     this.total.value += returned.length;
     this.store.revision.value += 1;
   }

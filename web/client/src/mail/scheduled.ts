@@ -1,7 +1,9 @@
 /** Mail that the server holds until a time that the user chose (RFC 4865). Its submissions are the only record. */
 import type { Connection } from "../jmap/connection.ts";
-import type { EmailSummary, GetResponse, Id, QueryResponse } from "../jmap/types.ts";
+import { newId } from "../jmap/outbox.ts";
+import type { EmailSummary, GetResponse, Id, Mailbox, QueryResponse } from "../jmap/types.ts";
 import { accountLimit } from "./account-limits.ts";
+import { SCHEDULED } from "./special-folders.ts";
 import type { MailStore } from "./store.ts";
 import { cancelSubmission, HOLD_SECONDS } from "./submission.ts";
 
@@ -17,13 +19,30 @@ export interface ScheduledMessage {
   emailId: Id;
   sendAt: string;
   recipients: string[];
-  /** Absent if the user has deleted the email, which does not stop the sending. */
+  /** Absent if the user has deleted the email. */
   email: Pick<EmailSummary, "subject"> | undefined;
 }
 
 /** Longest delay that the server allows; 0 if it cannot send later (RFC 8621 §1.3.2). */
 export function delayMsMax(connection: Connection): number {
   return (accountLimit(connection, "submission", "maxDelayedSend") ?? 0) * 1_000;
+}
+
+/** The folder in which a scheduled message waits: Sent, if the server cannot have a Scheduled folder yet. */
+export async function waitingMailbox(store: MailStore): Promise<Mailbox> {
+  await store.refreshMailboxes();
+  if (!store.mailboxByRole("scheduled")) {
+    // The user's own folder of that name is taken over only if it is empty.
+    const named = (name: string) => store.mailboxes.peek().find((other) => !other.parentId && other.name === name);
+    const isInUse = (mailbox?: Mailbox) => mailbox?.role || mailbox?.totalEmails;
+    let name = SCHEDULED;
+    for (let number = 2; isInUse(named(name)); number += 1) name = `${SCHEDULED} ${number}`;
+    const [id, role] = [named(name)?.id, "scheduled"];
+    const args = id ? { update: { [id]: { role } } } : { create: { [newId()]: { name, role, parentId: null } } };
+    await store.connection.call("Mailbox/set", args);
+    await store.refreshMailboxes();
+  }
+  return store.mailboxByRole("scheduled") ?? store.roleMailbox("sent");
 }
 
 export type PresetName = "thisEvening" | "tomorrowMorning" | "tomorrowAfternoon" | "mondayMorning";

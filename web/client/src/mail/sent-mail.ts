@@ -1,6 +1,6 @@
 /** Steps after the server has accepted a message: the original is marked, and a team's Sent gets a copy. */
 import type { Batch } from "../jmap/connection.ts";
-import type { Email, EmailAddress, GetResponse, Id, QueryResponse } from "../jmap/types.ts";
+import type { Email, EmailAddress, GetResponse, Id, QueryResponse, Thread } from "../jmap/types.ts";
 import { patchOf } from "./changes.ts";
 import { type Draft, withoutDetail } from "./drafts.ts";
 import type { MailStore } from "./store.ts";
@@ -38,6 +38,33 @@ export async function markOriginal(store: MailStore, draft: Draft): Promise<() =
   // Undo must not remove the mark of an earlier answer, or of a colleague's.
   const marked = ((before?.[1].list ?? []) as Email[]).flatMap(({ id, keywords }) => (keywords[keyword] ? [] : id));
   return () => store.outbox.send((batch) => mark(batch, marked, false));
+}
+
+/** Removes the mark that a canceled message set, unless the conversation has another such message from its sender. */
+export async function unmarkOriginal(own: MailStore, shared: MailStore[], id: Id): Promise<void> {
+  const properties = ["from", "inReplyTo", "references", "keywords"];
+  const [canceled] = (await own.connection.call<GetResponse<Email>>("Email/get", { ids: [id], properties })).list;
+  const originOf = ({ inReplyTo, references }: Email) => (inReplyTo ?? references)?.at(-1);
+  if (!canceled || !originOf(canceled)) return;
+  const accounts = [own, ...shared];
+  const senders = [canceled.from?.[0]?.email, ...accounts.map(({ connection }) => connection.accountName)];
+  const isAlike = (other: Email) =>
+    !other.keywords.$draft &&
+    originOf(other) === originOf(canceled) &&
+    !other.inReplyTo === !canceled.inReplyTo &&
+    senders.includes(other.from?.[0]?.email);
+  const patch = patchOf({ keywords: { [canceled.inReplyTo ? "$answered" : "$forwarded"]: false } });
+  for (const store of accounts) {
+    const ids = await findByMessageId(store, originOf(canceled));
+    if (ids.length === 0) continue;
+    const batch = store.connection.separateBatch();
+    const originals = batch.call<GetResponse<Email>>("Email/get", { ids, properties: ["threadId"] });
+    const threads = batch.call<GetResponse<Thread>>("Thread/get", { "#ids": originals.at("/list/*/threadId") });
+    const others = batch.call<GetResponse<Email>>("Email/get", { "#ids": threads.at("/list/*/emailIds"), properties });
+    if ((await others.result).list.some(isAlike)) continue;
+    const update = Object.fromEntries(ids.map((original) => [original, patch]));
+    await store.outbox.send((calls) => store.setEmails(calls, { update }));
+  }
 }
 
 /** The Sent folder of the shared account with the sender's address, if the user may add to it. */

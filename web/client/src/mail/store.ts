@@ -25,6 +25,7 @@ import type {
 } from "../jmap/types.ts";
 import { applyChange, type EmailChange, type EmailChanges, inverseOf, patchOf } from "./changes.ts";
 import { nameAttachedMessages } from "./file-names.ts";
+import { isTemplates } from "./special-folders.ts";
 
 export const SUMMARY_PROPERTIES = [
   "id",
@@ -167,8 +168,21 @@ export class MailStore {
   }
 
   /** True for the user's own drafts. Some IMAP clients store theirs without the flag. */
-  isEditable({ keywords, mailboxIds }: EmailSummary): boolean {
-    return !this.isShared && Boolean(keywords.$draft || mailboxIds[this.mailboxByRole("drafts")?.id ?? ""]);
+  isEditable(email: EmailSummary): boolean {
+    if (this.isShared || this.isTemplate(email)) return false;
+    return Boolean(email.keywords.$draft || email.mailboxIds[this.mailboxByRole("drafts")?.id ?? ""]);
+  }
+
+  isScheduled({ mailboxIds }: EmailSummary): boolean {
+    return Boolean(mailboxIds?.[this.mailboxByRole("scheduled")?.id ?? ""]);
+  }
+
+  get templates(): Mailbox | undefined {
+    return this.isShared ? undefined : this.mailboxes.value.find(isTemplates);
+  }
+
+  isTemplate({ mailboxIds }: EmailSummary): boolean {
+    return Boolean(mailboxIds?.[this.templates?.id ?? ""]);
   }
 
   mayIn(right: keyof MailboxRights, mailboxId: Id): boolean {
@@ -332,10 +346,14 @@ export class MailStore {
     const removal = (id: Id): EmailChange => ({
       mailboxIds: Object.fromEntries(Object.keys(this.emails.get(id)?.mailboxIds ?? {}).map((name) => [name, false])),
     });
-    const calls = inParts(ids, this.connection.limits.maxObjectsInSet).map((destroy) => ({ destroy }));
+    // A closing page has no time to check, so the server does.
+    const calls = inParts(ids, this.connection.limits.maxObjectsInSet).map((destroy) => ({
+      destroy,
+      destroyOnlyIn: mailboxId,
+    }));
     const changes = new Map(ids.map((id) => [id, removal(id)]));
     const spare = (spared: Id[]) => {
-      if (spared.filter((id) => changes.delete(id)).length === 0) return;
+      for (const id of spared) changes.delete(id);
       for (const call of calls) call.destroy = call.destroy.filter((id) => changes.has(id));
       const first = calls.slice(0, this.connection.limits.maxCallsInRequest);
       this.outbox.rewrite(outboxId, (batch) => first.map((args) => this.setEmails(batch, args)));
@@ -345,7 +363,10 @@ export class MailStore {
     if (!mailboxId) return;
     const hasMoved = ({ mailboxIds }: EmailSummary) => Object.keys(mailboxIds).some((id) => id !== mailboxId);
     this.outbox.checkFirst(outboxId, async () => {
-      spare((await this.readPlaces(ids)).filter(hasMoved).map(({ id }) => id));
+      const moved = (await this.readPlaces(ids)).filter(hasMoved);
+      // During an upgrade, an older node would refuse the argument.
+      for (const call of calls) call.destroyOnlyIn = undefined;
+      spare(moved.map(({ id }) => id));
     });
   }
 

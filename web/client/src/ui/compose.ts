@@ -1,6 +1,6 @@
 /** Starts a message: blank, from a `mailto:` link, or from another message. */
 import type { App } from "../app.ts";
-import type { Email, EmailAddress, Id } from "../jmap/types.ts";
+import type { Email, EmailAddress, Id, Identity } from "../jmap/types.ts";
 import { isSameAddress, parseMailto } from "../mail/addresses.ts";
 import { Composition } from "../mail/composition.ts";
 import { uploadUnpacked } from "../mail/containers.ts";
@@ -8,16 +8,16 @@ import { continued, type Draft, emptyDraft, forward, replyTo, textToHtml } from 
 import { layOut } from "../mail/message-parts.ts";
 import { quotedContent, withWholeText } from "../mail/quoted-content.ts";
 import type { MailStore } from "../mail/store.ts";
+import { UNTHREADED } from "../mail/templates.ts";
 import { t } from "../texts/index.ts";
 import { composersOf } from "./composers.ts";
 import type { AnswerKind } from "./drafts.ts";
-import { inlineStyles } from "./inline-styles.ts";
 import { inPreferredFormat } from "./plain-editor.tsx";
 
 /** Returns true if the composer takes the focus. */
-function write(app: App, draft: Draft, emailId: Id | null = null): boolean {
+function write(app: App, draft: Draft, emailId: Id | null = null, keepsFormat = emailId !== null): boolean {
   const composers = composersOf(app);
-  const formatted = emailId ? draft : inPreferredFormat(draft);
+  const formatted = keepsFormat ? draft : inPreferredFormat(draft);
   const composition = new Composition(app.store, app.identities.value, formatted, emailId, composers);
   composers.loadQuotation(composition);
   return composers.open(composition, true);
@@ -50,7 +50,7 @@ function plainTextOf(email: Email): string | null {
 
 /** Continues a draft. If this page is already working on it, its version may be newer than the server's. */
 export async function editDraft(app: App, id: Id): Promise<boolean> {
-  const { connection, store } = app;
+  const { store } = app;
   const composers = composersOf(app);
   const known = composers.find(id);
   if (known?.isSending) app.notify(t("sending"));
@@ -60,13 +60,23 @@ export async function editDraft(app: App, id: Id): Promise<boolean> {
   if (!email) return false;
   // Saving and sending take a missing keyword to mean that another client has sent the draft.
   if (!email.keywords.$draft && store.isEditable(email)) store.change(new Map([[id, { keywords: { $draft: true } }]]));
-  const whole = await withWholeText(connection, email);
-  const content = await quotedContent(connection, whole, true, inlineStyles);
-  const attachments = await uploadUnpacked(connection, content.attachments);
+  const draft = await draftOf(app, email, identities);
   // After a double click, the first has opened it by now.
-  if (composers.find(id)) return editDraft(app, id);
+  return composers.find(id) ? editDraft(app, id) : write(app, draft, id);
+}
+
+async function draftOf({ connection }: App, email: Email, identities: Identity[]): Promise<Draft> {
+  const whole = await withWholeText(connection, email);
+  const content = await quotedContent(connection, whole, true);
+  const attachments = await uploadUnpacked(connection, content.attachments);
   const text = attachments.some(({ cid }) => cid) ? null : plainTextOf(whole);
-  return write(app, { ...continued(email, content.html, attachments, identities), text }, id);
+  return { ...continued(email, content.html, attachments, identities), text };
+}
+
+/** Opens a copy of a template. With `isEdit`, saving that as a template replaces the original. */
+export async function openTemplate(app: App, email: Email, isEdit: boolean): Promise<boolean> {
+  const draft = await draftOf(app, email, await app.requireIdentities());
+  return write(app, { ...draft, ...UNTHREADED, ...(isEdit && { templateId: email.id }) }, null, true);
 }
 
 /** The latest message of the open conversation, which may still be loading. */
@@ -86,7 +96,7 @@ export async function answer(
   const [identities, email] = await Promise.all([app.requireIdentities(), given ?? openEmail(app, store)]);
   if (!email) return false;
   const sent = store.mailboxByRole("sent");
-  const isInSent = sent !== undefined && sent.id in email.mailboxIds;
+  const isInSent = (sent !== undefined && sent.id in email.mailboxIds) || store.isScheduled(email);
   const owner = store.isShared ? store.connection.accountName : "";
   const draft =
     kind === "reply" || kind === "replyAll"

@@ -7,7 +7,7 @@ import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
 import { unansweredSince } from "../jmap/http.ts";
 import { isRecipient } from "../mail/addresses.ts";
 import { FileTooLarge } from "../mail/composition.ts";
-import { type Draft, isAttachmentForgotten, isBlank, newCid, signatureHtml } from "../mail/drafts.ts";
+import { type Draft, fileOf, type Picture, isAttachmentForgotten, isBlank, newCid, signatureHtml } from "../mail/drafts.ts";
 import { dataUrl } from "../mail/embedded-images.ts";
 import { delayMsMax } from "../mail/scheduled.ts";
 import { t } from "../texts/index.ts";
@@ -18,7 +18,7 @@ import { type ComposerWindow, composersOf } from "./composers.ts";
 import { useApp } from "./context.ts";
 import { keyBuffer } from "./drafts.ts";
 import { Editor } from "./editor.tsx";
-import { sentTextOfHtml } from "./editor-html.ts";
+import { sentTextOfHtml } from "../outgoing/sent-text.ts";
 import { Icon, IconButton } from "./icons.tsx";
 import { PlainEditor, toggleFormat } from "./plain-editor.tsx";
 import { SendLater } from "./send-later.tsx";
@@ -157,6 +157,13 @@ function Composer({ window, row }: { window: ComposerWindow; row: number }) {
     return { src, "data-cid": cid, alt: file.name };
   }
 
+  function attachPasted(pictures: Picture[]) {
+    for (const picture of pictures) {
+      ownCids.current.add(picture.cid);
+      attach([fileOf(picture)], picture.cid);
+    }
+  }
+
   function unfold() {
     composition.unfoldQuote();
     revision.value += 1;
@@ -248,6 +255,7 @@ function Composer({ window, row }: { window: ComposerWindow; row: number }) {
             composition.change({ html });
           }}
           onImage={attachInline}
+          onPictures={attachPasted}
           onFiles={attach}
         >
           {draft.quote && (
@@ -299,6 +307,12 @@ function Composer({ window, row }: { window: ComposerWindow; row: number }) {
             attach([...(event.currentTarget.files ?? [])]);
             event.currentTarget.value = "";
           }}
+        />
+        <IconButton
+          icon="file"
+          label={t("saveAsTemplate")}
+          disabled={isUploading}
+          onClick={() => void composers.saveAsTemplate(composition)}
         />
         <span class="space" />
         <button

@@ -1,12 +1,14 @@
 /** The messages that a session is writing or sending, and their windows. At most one window is not minimised. */
+
 import { batch, type Signal, signal } from "@preact/signals";
 import type { App, Notice } from "../app.ts";
-import { SignedOut, sleep, unansweredSince, whenUnanswered } from "../jmap/http.ts";
+import { SignedOut, unansweredSince } from "../jmap/http.ts";
 import type { Id } from "../jmap/types.ts";
 import { Composition, type CompositionHost, type StoredDraft } from "../mail/composition.ts";
-import { readNotes, writeNote } from "../mail/draft-notes.ts";
+import { notedKeys, writeNote } from "../mail/draft-notes.ts";
 import { emptyDraft, textToHtml } from "../mail/drafts.ts";
 import { LocalDrafts } from "../mail/local-drafts.ts";
+import { vault } from "../session/vault.ts";
 import { mediumDate, t } from "../texts/index.ts";
 import { keyBuffer } from "./drafts.ts";
 import { loadQuotation } from "./quotation.ts";
@@ -24,9 +26,6 @@ export interface ComposerWindow {
 
 /** A send that was interrupted longer ago is not resumed. The server recognises a retry for seven days. */
 const RESUME_MS_MAX = 6 * 86_400_000;
-
-/** Time that signing out waits for drafts to be saved, before it warns of them. */
-const SIGN_OUT_WAIT_MS = 10_000;
 
 const byApp = new WeakMap<App, Composers>();
 
@@ -49,7 +48,7 @@ class Composers implements CompositionHost {
   readonly unsaved: Set<object>;
 
   constructor(private readonly app: App) {
-    this.local = new LocalDrafts(app.connection.accountId);
+    this.local = new LocalDrafts(vault);
     this.unsaved = app.unsaved;
   }
 
@@ -165,6 +164,19 @@ class Composers implements CompositionHost {
     });
   }
 
+  /** The window of an edited template closes. Any other message stays, and can still be sent. */
+  async saveAsTemplate(composition: Composition): Promise<void> {
+    try {
+      const isCurrent = await composition.saveAsTemplate();
+      this.app.notify(t("templateSaved"));
+      if (!isCurrent || !composition.current.templateId || !composition.isOpen) return;
+      this.remove(composition);
+      await composition.discard();
+    } catch (error) {
+      if (!(error instanceof SignedOut)) this.app.notify(t("templateNotSaved", { reason: sendFailure(error) }));
+    }
+  }
+
   onNotCopied(error: unknown): void {
     this.app.notify(t("notInTeamSent", { reason: sendFailure(error) }));
   }
@@ -182,7 +194,7 @@ class Composers implements CompositionHost {
     const { accountId } = this.app.connection;
     const interrupted = byAccount.get(accountId)?.compositions ?? [];
     const ids = await this.local.ids();
-    if (interrupted.length + ids.length + readNotes(accountId, "keys").size > 0) await this.app.requireIdentities();
+    if (interrupted.length + ids.length + notedKeys(accountId).size > 0) await this.app.requireIdentities();
     if (this.isStopped) return;
     byAccount.set(accountId, this);
     for (const composition of interrupted) this.restore(composition.stored());
@@ -194,7 +206,7 @@ class Composers implements CompositionHost {
   /** Text that was typed for a composer that never opened becomes a new message. */
   private restoreKeys(accountId: Id): void {
     const identities = this.app.identities.peek();
-    for (const [id, text] of readNotes(accountId, "keys")) {
+    for (const [id, text] of notedKeys(accountId)) {
       if (keyBuffer.value && keyBuffer.name === id) continue;
       const composition = new Composition(this.app.store, identities, emptyDraft(identities[0]), null, this);
       composition.change({ text, html: textToHtml(text) });
@@ -229,18 +241,10 @@ class Composers implements CompositionHost {
     }
   }
 
-  /** Removes the user's drafts from the browser. Resolves to false if the user is to stay signed in. */
-  async prepareSignOut(): Promise<boolean> {
+  /** Sends or saves all messages. Resolves to false if one was refused. */
+  async settle(): Promise<boolean> {
     const sending = this.compositions.filter(({ isSending }) => isSending);
-    const saved = Promise.allSettled(this.compositions.map((composition) => composition.settle()));
-    await Promise.race([saved, sleep(SIGN_OUT_WAIT_MS), whenUnanswered()]);
-    const isUnsaved = this.compositions.some((work) => this.unsaved.has(work)) || (await this.local.ids()).length > 0;
-    // A message was refused meanwhile, and its window says why.
-    if (sending.some(({ isOpen }) => isOpen)) return false;
-    if (isUnsaved && !(await this.app.confirm(t("signOut"), t("signOutUnsaved")))) return false;
-    await Promise.all(this.compositions.map((composition) => composition.abandon()));
-    this.windows.value = [];
-    await this.local.clear();
-    return true;
+    await Promise.allSettled(this.compositions.map((composition) => composition.settle()));
+    return !sending.some(({ isOpen }) => isOpen);
   }
 }

@@ -10,6 +10,7 @@ export type AnswerKind = "reply" | "replyAll" | "forward" | "forwardAttached" | 
 /** Takes the keys while a composer waits for the network, so that they do not run as shortcuts. */
 export const keyBuffer = document.createElement("textarea");
 keyBuffer.className = "visually-hidden";
+keyBuffer.autocomplete = "off";
 keyBuffer.style.top = "0";
 keyBuffer.onkeydown = ({ key }) => (key === "Escape" ? keyBuffer.blur() : key !== "Tab");
 
@@ -38,4 +39,8 @@ export function writeFrom(app: App, kind: AnswerKind, email?: Email) {
 /** Opens one of the user's own drafts for editing. */
 export function continueDraft(app: App, { id }: Pick<EmailSummary, "id">) {
   return withKeyBuffer(app, ({ editDraft }) => editDraft(app, id));
+}
+
+export function writeFromTemplate(app: App, email: Email, isEdit = false) {
+  void withKeyBuffer(app, ({ openTemplate }) => openTemplate(app, email, isEdit));
 }

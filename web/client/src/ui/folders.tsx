@@ -16,6 +16,7 @@ const ROLE_ORDER: (MailboxRole | null)[] = [
   "flagged",
   "important",
   "drafts",
+  "scheduled",
   "sent",
   "archive",
   "all",
@@ -32,7 +33,7 @@ export function destinationName(store: MailStore, mailbox: Mailbox, shown: MailS
 }
 
 export function mailboxIcon({ role }: Mailbox): IconName {
-  return role ?? "folder";
+  return role === "scheduled" ? "clock" : (role ?? "folder");
 }
 
 export interface FolderRow {
@@ -59,8 +60,8 @@ export function folderRows(mailboxes: Mailbox[]): FolderRow[] {
 }
 
 function Count({ mailbox }: { mailbox: Mailbox }) {
-  // Drafts shows the total, because every draft is still to be sent.
-  const count = mailbox.role === "drafts" ? mailbox.totalEmails : mailbox.unreadEmails;
+  // These show the total, because all of their mail is still to be sent.
+  const count = mailbox.role === "drafts" || mailbox.role === "scheduled" ? mailbox.totalEmails : mailbox.unreadEmails;
   const isQuiet = mailbox.role === "trash" || mailbox.role === "sent" || mailbox.role === "archive";
   if (count === 0 || isQuiet) return null;
   return (

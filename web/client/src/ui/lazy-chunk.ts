@@ -11,7 +11,7 @@ export { SearchRemarks } from "../search/remarks.tsx";
 export { SavedSearchCommands, SavedSearchLinks } from "../search/saved-search-views.tsx";
 export { MarkedLine, ResultPreview } from "../search/snippets.tsx";
 export { ApplyDialog } from "./apply-dialog.tsx";
-export { answer, editDraft, writeNew, writeTo } from "./compose.ts";
+export { answer, editDraft, openTemplate, writeNew, writeTo } from "./compose.ts";
 export { ComposerWindows } from "./composer.tsx";
 export { composersOf } from "./composers.ts";
 export { Conversation } from "./conversation.tsx";
@@ -22,7 +22,7 @@ export { createFolder, deleteFolder, moveFolder, renameFolder } from "./folder-c
 export { LabelDialog, SidebarLabels } from "./labels.tsx";
 export { QuestionDialog } from "./question-dialog.tsx";
 export { RuleEditor } from "./rule-editor.tsx";
-export { offerToCancel, ScheduledLine } from "./scheduled.tsx";
+export { cancelMoved, offerToCancel, ScheduledLine } from "./scheduled.tsx";
 export { SettingsView } from "./settings-view.tsx";
 export { ShareDialog } from "./share-dialog.tsx";
 export { SortMenu } from "./sort-menu.tsx";

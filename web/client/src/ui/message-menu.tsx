@@ -10,7 +10,7 @@ import { CommandMenu, type MenuCommand } from "./command-menu.tsx";
 import { useApp } from "./context.ts";
 import { Dialog } from "./dialog.tsx";
 import { startSaving } from "./download.ts";
-import { writeFrom } from "./drafts.ts";
+import { writeFrom, writeFromTemplate } from "./drafts.ts";
 import { Icon } from "./icons.tsx";
 import { filterLike } from "./rule-editor.tsx";
 
@@ -33,7 +33,8 @@ export function MessageMenu({ email, canReplyAll, isFixedWidth }: MessageMenuPro
   const app = useApp();
   const hasSource = useSignal(false);
   const commands: MenuCommand[] = [];
-  if (!email.keywords.$draft) {
+  if (app.shown.isTemplate(email)) commands.push([t("editTemplate"), () => writeFromTemplate(app, email, true)]);
+  else if (!email.keywords.$draft) {
     if (canReplyAll) commands.push([t("replyAll"), () => writeFrom(app, "replyAll", email)]);
     commands.push(
       [t("forward"), () => writeFrom(app, "forward", email)],

@@ -9,7 +9,7 @@ import { needsFixedWidth } from "../mail/plain-text.ts";
 import { longDate, mediumDate, shortDate, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { canReplyAll } from "./conversation-toolbar.tsx";
-import { writeFrom } from "./drafts.ts";
+import { writeFrom, writeFromTemplate } from "./drafts.ts";
 import { Icon, IconButton } from "./icons.tsx";
 import { Initials } from "./initials.tsx";
 import { calendarPart, InvitationCard } from "./invitation-card.tsx";
@@ -53,7 +53,11 @@ export function OpenMessage({ email, onFold }: { email: Email; onFold: () => voi
           <span class="narrow">{shortDate(email.receivedAt)}</span>
         </time>
         <div class="message-commands">
-          {app.shown.isEditable(email) ? (
+          {app.shown.isTemplate(email) ? (
+            <button type="button" class="primary" onClick={() => writeFromTemplate(app, email)}>
+              {t("useTemplate")}
+            </button>
+          ) : app.shown.isEditable(email) ? (
             <button type="button" class="primary" onClick={() => writeFrom(app, "continue", email)}>
               {t("editDraft")}
             </button>

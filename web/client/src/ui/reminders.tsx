@@ -42,7 +42,7 @@ export function Reminders() {
   const role = useApp().mailbox.value?.role;
   // All of these are about the user's own account.
   if (useApp().shown.isShared) return null;
-  const ScheduledLine = (role === "sent" || role === "drafts") && lazyChunk.value?.ScheduledLine;
+  const ScheduledLine = ["sent", "drafts", "scheduled"].includes(role ?? "") && lazyChunk.value?.ScheduledLine;
   return (
     <>
       <FilterReminders />

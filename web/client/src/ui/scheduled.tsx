@@ -4,7 +4,7 @@ import { useEffect } from "preact/hooks";
 import type { App } from "../app.ts";
 import type { Email, EmailSummary } from "../jmap/types.ts";
 import { cancelInPlace, cancelScheduled, delayMsMax, loadScheduled, type ScheduledMessage } from "../mail/scheduled.ts";
-import { removeTeamCopy } from "../mail/sent-mail.ts";
+import { removeTeamCopy, unmarkOriginal } from "../mail/sent-mail.ts";
 import { formatCount, mediumDate, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { Dialog } from "./dialog.tsx";
@@ -15,14 +15,18 @@ import { Icon } from "./icons.tsx";
 const RELOAD_MS_MIN = 5_000;
 const RELOAD_MS_MAX = 3_600_000;
 
+const LEAVING_MS_MAX = 300_000;
+
 /** Incremented to reload all views of scheduled mail. */
 const revision = signal(0);
 
-function useScheduled(): ScheduledMessage[] {
+/** Null until loaded. */
+function useScheduled(): ScheduledMessage[] | null {
   const { connection, store } = useApp();
-  const messages = useSignal<ScheduledMessage[]>([]);
-  // Scheduling and canceling change this count, also when another browser does it.
+  const messages = useSignal<ScheduledMessage[] | null>(null);
+  // Scheduling and canceling change these counts, also when another browser does it.
   const sentCount = store.mailboxByRole("sent")?.totalEmails;
+  const waitingCount = store.mailboxByRole("scheduled")?.totalEmails;
   useEffect(() => {
     if (delayMsMax(connection) === 0) return;
     let isCurrent = true;
@@ -41,26 +45,45 @@ function useScheduled(): ScheduledMessage[] {
       isCurrent = false;
       clearTimeout(timer);
     };
-  }, [sentCount, revision.value]);
+  }, [sentCount, waitingCount, revision.value]);
   return messages.value;
 }
 
-function removeCopy(app: App, { emailId }: ScheduledMessage): Promise<void> {
-  return removeTeamCopy(app.store, app.shared.stores.peek(), emailId);
+/** Takes back the team's copy, and the mark on the original. */
+async function undoFiling(app: App, { emailId }: ScheduledMessage): Promise<void> {
+  const shared = app.shared.stores.peek();
+  await removeTeamCopy(app.store, shared, emailId);
+  await unmarkOriginal(app.store, shared, emailId);
 }
 
 async function cancel(app: App, message: ScheduledMessage): Promise<void> {
   const wasCanceled = await cancelScheduled(app.store, message);
   revision.value += 1;
   if (!wasCanceled) return app.notify(t("tooLate"));
-  await removeCopy(app, message);
+  await undoFiling(app, message);
   // The cache may still hold a message that was deleted.
   const [draft] = await app.store.readPlaces([message.emailId]);
   app.notify(t(draft ? "sendingCanceled" : "canceledWithoutDraft"));
   if (draft) await Promise.all([continueDraft(app, draft), app.sync()]);
 }
 
-/** Asks whether to cancel the scheduled messages among emails that the user deletes. */
+async function cancelAll(app: App, messages: ScheduledMessage[]): Promise<void> {
+  if (messages.length === 0) return;
+  const results = await Promise.all(messages.map((message) => cancelInPlace(app.store, message)));
+  revision.value += 1;
+  await Promise.all(messages.filter((_, index) => results[index]).map((message) => undoFiling(app, message)));
+  app.notify(t(results.every(Boolean) ? "sendingCanceled" : "tooLate"));
+}
+
+/** Cancels mail that has left Scheduled. The server would too, but would not tell the user or the team. */
+export function cancelMoved(app: App, emails: EmailSummary[]): void {
+  const isMoved = ({ emailId }: ScheduledMessage) => emails.some(({ id }) => id === emailId);
+  loadScheduled(app.connection)
+    .then((all) => cancelAll(app, all.filter(isMoved)))
+    .catch((error) => app.reportFailure(error));
+}
+
+/** Asks whether to cancel deleted messages that wait in Sent, where other clients and earlier versions put them. */
 export function offerToCancel(app: App, emails: EmailSummary[]): void {
   const sent = app.store.mailboxByRole("sent");
   const ids = new Set(emails.filter(({ mailboxIds }) => sent && sent.id in mailboxIds).map(({ id }) => id));
@@ -69,10 +92,7 @@ export function offerToCancel(app: App, emails: EmailSummary[]): void {
     const messages = (await loadScheduled(app.connection)).filter(({ emailId }) => ids.has(emailId));
     if (messages.length === 0) return;
     if ((await app.ask({ title: t("scheduled"), text: t("stillScheduled"), action: t("doNotSend") })) === null) return;
-    const results = await Promise.all(messages.map((message) => cancelInPlace(app.store, message)));
-    revision.value += 1;
-    await Promise.all(messages.filter((_, index) => results[index]).map((message) => removeCopy(app, message)));
-    app.notify(t(results.every(Boolean) ? "sendingCanceled" : "tooLate"));
+    await cancelAll(app, messages);
   };
   offer().catch((error) => app.reportFailure(error));
 }
@@ -97,7 +117,7 @@ export function ScheduledLine() {
   const messages = useScheduled();
   const isOpen = useSignal(false);
   const close = () => (isOpen.value = false);
-  if (messages.length === 0) return null;
+  if (!messages?.length) return null;
   return (
     <div class="reminders">
       <p class="reminder">
@@ -129,8 +149,12 @@ export function ScheduledLine() {
 }
 
 function PendingNote({ email }: { email: Email }) {
-  const message = useScheduled().find(({ emailId }) => emailId === email.id);
-  if (!message) return null;
+  const { store } = useApp();
+  const messages = useScheduled();
+  const message = messages?.find(({ emailId }) => emailId === email.id);
+  // It was copied or restored into the folder. A message that is due needs a moment to leave it.
+  const isStray = store.isScheduled(email) && Math.abs(Date.parse(email.sentAt ?? "") - Date.now()) > LEAVING_MS_MAX;
+  if (!message) return messages && isStray ? <p class="warning sender-warning">{t("notScheduled")}</p> : null;
   return (
     <p class="scheduled-note">
       <Icon name="clock" />
@@ -140,8 +164,8 @@ function PendingNote({ email }: { email: Email }) {
   );
 }
 
-/** Says in an open message that it is not sent yet. Only mail dated in the future costs a request. */
+/** Says in an open message that it is not sent yet. Ordinary mail costs no request. */
 export function ScheduledNote({ email }: { email: Email }) {
   const mayBePending = !email.keywords.$draft && Date.parse(email.sentAt ?? "") > Date.now();
-  return mayBePending ? <PendingNote email={email} /> : null;
+  return useApp().store.isScheduled(email) || mayBePending ? <PendingNote email={email} /> : null;
 }

@@ -135,7 +135,7 @@ test("a forward names Cc, and canceling it removes the team's copy", { skip }, a
     for (const name of isUndone ? ["Undo"] : ["Show", "Cancel sending"]) {
       await writer.page.getByRole("button", { name, exact: true }).click();
     }
-    await expectInTeam(isUndone ? "Offer" : "Fwd: Offer", isUndone ? ["Inbox: Offer $seen"] : []);
+    await expectInTeam("Offer", ["Inbox: Offer $seen"]);
   }
   await writer.button("Close").click();
 });
@@ -210,14 +210,12 @@ test("an expired session keeps text, a file and half an address from other users
   writer.link.set("cut");
   await writer.page.keyboard.type("Secret");
   await signOut();
-  await writer.page.getByRole("dialog").getByText("has not reached the server").waitFor();
+  await writer.page.getByText("was not completed").waitFor();
   assert.equal(await writer.localDrafts(), 1);
-  await writer.page.getByRole("dialog").getByRole("button", { name: "Sign out" }).click();
   writer.link.set("up");
-  await writer.page.waitForEvent("load");
-  await writer.page.getByLabel("Password", { exact: true }).waitFor();
-  assert.equal(await writer.localDrafts(), 0);
   await signIn(anna);
+  await writer.button("Close").click();
+  await expectSoon(async () => JSON.stringify(await emailsOf(cluster, anna)).includes("Secret"), true);
 });
 
 test("on a phone, an outage hides no control, and Send reports a colleague's reply", { skip }, async () => {
@@ -280,13 +278,51 @@ test("Undo cancels a message that a crashed tab has scheduled", { skip }, async 
   await writer.button("Send later").click();
   await writer.page.getByRole("button", { name: "Tomorrow morning" }).click();
   await expectSoon(
-    async () => (await emailsOf(cluster, anna)).some(({ subject, role }) => subject === "Resumed" && role === "sent"),
+    async () =>
+      (await emailsOf(cluster, anna)).some(({ subject, role }) => subject === "Resumed" && role === "scheduled"),
     true,
   );
   await writer.crash();
   await writer.page.getByRole("button", { name: "Undo", exact: true }).click();
   await writer.button("Close").click();
   await only("drafts", "Resumed");
+});
+
+test("a reopened draft shows an incomplete address as it was typed", { skip }, async () => {
+  await writer.compose("Jörg de Vries (sales): jo@", "Incomplete");
+  await writer.button("Close").click();
+  await only("drafts", "Incomplete");
+  await writer.crash();
+  await writer.openFolder("Drafts");
+  await writer.row("Incomplete").click();
+  await writer.button("Send").click();
+  await writer.composer
+    .getByRole("alert")
+    .getByText(/Jörg de Vries \(sales\) ?: jo@/)
+    .waitFor();
+  await writer.button("Close").click();
+});
+
+test("without a browser, mail in Scheduled is sent and filed, unless it was deleted", { skip }, async () => {
+  const create = async (type: string, object: object, more = {}) =>
+    (await cluster.call<{ created: { x: { id: string } } }>(ben, `${type}/set`, { create: { x: object }, ...more }))
+      .created.x.id;
+  const mailboxIds = { [await create("Mailbox", { name: "Later", role: "scheduled" })]: true };
+  const elsewhere = { [await create("Mailbox", { name: "Unsent" })]: true };
+  const identityId = (await cluster.call<{ list: { id: string }[] }>(ben, "Identity/get", { ids: null })).list[0]?.id;
+  const envelope = { mailFrom: { email: ben.user, parameters: { HOLDFOR: "8" } }, rcptTo: [{ email: anna.user }] };
+  for (const subject of ["Timed, deleted", "Timed, kept"]) {
+    const emailId = await create("Email", { mailboxIds: elsewhere, subject, from: [{ email: ben.user }] });
+    await create(
+      "EmailSubmission",
+      { emailId, identityId, envelope },
+      { onSuccessUpdateEmail: { "#x": { mailboxIds } } },
+    );
+    if (subject.endsWith("deleted")) await cluster.call(ben, "Email/set", { destroy: [emailId] });
+  }
+  const view = { subject: "Timed" };
+  await expectSoon(() => mailOf(cluster, ben, view), ["Drafts: Timed, deleted $draft $seen", "Sent: Timed, kept"]);
+  await expectSoon(() => mailOf(cluster, anna, view), ["Inbox: Timed, kept"]);
 });
 
 test("Send asks once about a message without subject and text", { skip }, async () => {

@@ -161,7 +161,7 @@ test("a scheduled message is found after a reload, and canceled into a draft", a
   const { id, sentAt } = await sentEmail();
   assert.equal(Date.parse(sentAt ?? ""), Date.parse([...server.jmap.submissions.values()][0]?.sendAt ?? ""));
   await page.reload();
-  await page.getByRole("link", { name: "Sent" }).click();
+  await page.getByRole("link", { name: "Scheduled" }).click();
   await button("Show").click();
   await expectAccessible(page, "dialog");
   await button("Cancel sending").click();
@@ -170,7 +170,61 @@ test("a scheduled message is found after a reload, and canceled into a draft", a
   await button("Show").waitFor({ state: "detached" });
 });
 
-test("deleting a scheduled message offers to cancel it", async () => {
+test("deleting a message from Scheduled cancels it", async () => {
+  await write("Regret");
+  await button("Send later").click();
+  await page.getByRole("button", { name: "Tomorrow morning" }).click();
+  const { id } = await sentEmail();
+  await page.getByRole("link", { name: "Scheduled" }).click();
+  await page.locator(".row a", { hasText: "Regret" }).click();
+  await page.locator(".conversation .scheduled-note").waitFor();
+  await page.keyboard.press("#");
+  await page.getByText("Sending cancelled").waitFor();
+  assert.deepEqual([server.jmap.sent, server.jmap.email(id)?.keywords.$draft], [[], true]);
+});
+
+test("a template keeps its file and its picture when it is edited and used, and can be deleted", async () => {
+  const row = (subject: string) => page.locator(".row a", { hasText: subject });
+  await write("Welcome");
+  await page
+    .locator(".composer footer input[type=file]")
+    .setInputFiles({ name: "a.txt", mimeType: "", buffer: Buffer.from("a") });
+  await editor().click();
+  await page.keyboard.type("Hello");
+  await editor().evaluate(async (element) => {
+    const canvas = new OffscreenCanvas(8, 8);
+    canvas.getContext("2d");
+    const clipboardData = new DataTransfer();
+    clipboardData.items.add(new File([await canvas.convertToBlob()], "b.png", { type: "image/png" }));
+    element.dispatchEvent(new ClipboardEvent("paste", { clipboardData, bubbles: true, cancelable: true }));
+  });
+  await editor().locator("img").waitFor();
+  await button("Save as template").click();
+  await page.getByText("Saved to Templates").waitFor();
+  await page.locator(".composer").getByRole("button", { name: "Discard" }).click();
+  await page.getByRole("link", { name: "Templates" }).click();
+  await row("Welcome").click();
+  await page.locator(".message-commands .menu-anchor > button").click();
+  await button("Edit template").click();
+  await page.getByLabel("Subject", { exact: true }).fill("Greeting");
+  await button("Save as template").click();
+  await editor().waitFor({ state: "detached" });
+  await row("Welcome").waitFor({ state: "detached" });
+  await row("Greeting").click();
+  await button("Use template").click();
+  await editor().locator("img").waitFor();
+  await button("Send").click();
+  const { subject, attachments, bodyValues } = await sentEmail();
+  assert.deepEqual([subject, attachments.map(({ name }) => name).sort()], ["Greeting", ["a.txt", "b.png"]]);
+  assert.match(bodyValues.html?.value ?? "", /Hello.*cid:/s);
+  await page.reload();
+  await row("Greeting").click();
+  await page.locator(".action", { hasText: "Delete" }).click();
+  await row("Greeting").waitFor({ state: "detached" });
+});
+
+test("deleting a scheduled message that waits in Sent offers to cancel it", async () => {
+  server.jmap.hasScheduledRole = false;
   await write("Regret");
   await button("Send later").click();
   await page.getByRole("button", { name: "Tomorrow morning" }).click();
@@ -185,6 +239,7 @@ test("deleting a scheduled message offers to cancel it", async () => {
 });
 
 test("a scheduled message that is being permanently deleted becomes a draft, and a deleted one is said to be gone", async () => {
+  server.jmap.hasScheduledRole = false;
   for (const isGone of [false, true]) {
     await write("Twice");
     await button("Send later").click();

@@ -51,6 +51,8 @@ export class JmapServer {
   readonly listeners = new Set<(states: Record<string, string>) => void>();
   /** There is no room for new emails. */
   isFull = false;
+  /** False below feature level 15. */
+  hasScheduledRole = true;
   private readonly mailboxes: Omit<Mailbox, "totalEmails" | "unreadEmails" | "totalThreads" | "unreadThreads">[] = [];
   private readonly emails = new Map<Id, Email>();
   identities: Identity[] = [
@@ -347,8 +349,9 @@ export class JmapServer {
 
   private setMailboxes({ create = {}, update = {}, destroy = [] }: Arguments): Arguments {
     this.modseq += 1;
-    const created = Object.entries(create as Record<string, Mailbox>).map(([key, { name, parentId }]) => {
-      return [key, { id: this.addMailbox(name, null, parentId) }];
+    const created = Object.entries(create as Record<string, Mailbox>).flatMap(([key, { name, parentId, role }]) => {
+      if (role === "scheduled" && !this.hasScheduledRole) return [];
+      return [[key, { id: this.addMailbox(name, role ?? null, parentId) }]];
     });
     for (const [id, patch] of Object.entries(update as Record<Id, Patch>)) {
       const index = this.mailboxes.findIndex((mailbox) => mailbox.id === id);
@@ -437,6 +440,7 @@ export class JmapServer {
       if (name in fields) return fields[name]?.().toLowerCase().includes(phrase.toLowerCase());
       if (name === "inMailbox") return value in email.mailboxIds;
       if (name === "inMailboxOtherThan") return Object.keys(email.mailboxIds).some((id) => !value.includes(id));
+      if (name === "header") return value[1] === `<${email.messageId?.[0]}>`;
       if (name === "hasKeyword") return value in email.keywords;
       if (name === "notKeyword") return !(value in email.keywords);
       if (name === "hasAttachment") return email.hasAttachment === value;
@@ -469,7 +473,10 @@ export class JmapServer {
     };
   }
 
-  private setEmails({ create = {}, update = {}, destroy = [] }: Arguments, createdIds: Map<string, Id>): Arguments {
+  private setEmails(
+    { create = {}, update = {}, destroy = [], destroyOnlyIn }: Arguments,
+    createdIds: Map<string, Id>,
+  ): Arguments {
     this.modseq += 1;
     const now = new Date().toISOString().replace(/\.\d+/, "");
     const notCreated: Arguments = {};
@@ -493,6 +500,7 @@ export class JmapServer {
       else notUpdated[id] = { type: "notFound" };
     }
     for (const id of destroy as Id[]) {
+      if (destroyOnlyIn && Object.keys(this.emails.get(id)?.mailboxIds ?? {}).join() !== destroyOnlyIn) continue;
       for (const { blobId } of this.emails.get(id)?.attachments ?? []) this.blobs.delete(blobId ?? "");
       this.emails.delete(id);
     }

@@ -6,7 +6,10 @@ import type { Email, GetResponse, Identity } from "../../src/jmap/types.ts";
 import { Composition, DraftSuperseded, type StoredDraft } from "../../src/mail/composition.ts";
 import { attachmentOf, emptyDraft } from "../../src/mail/drafts.ts";
 import { LocalDrafts } from "../../src/mail/local-drafts.ts";
+import { waitingMailbox } from "../../src/mail/scheduled.ts";
+import { unmarkOriginal } from "../../src/mail/sent-mail.ts";
 import { PerhapsSent, Submission } from "../../src/mail/submission.ts";
+import { Vault } from "../../src/session/vault.ts";
 import { TestAccount } from "./account.ts";
 
 const ANNA = { id: "i1", name: "Anna", email: "anna@example.org", textSignature: "" } as Identity;
@@ -188,7 +191,7 @@ test("browser storage that hangs is waited for only once", async (t) => {
   Object.assign(globalThis, { indexedDB: { open: () => ({}) } });
   const delays: number[] = [];
   t.mock.method(globalThis, "setTimeout", (run: () => void, ms: number) => delays.push(ms) && queueMicrotask(run));
-  const local = new LocalDrafts("a");
+  const local = new LocalDrafts(new Vault("a", null));
   assert.deepEqual([await local.ids(), await local.ids(), delays], [[], [], [10_000, 0]]);
 });
 
@@ -219,4 +222,32 @@ test("an interrupted Send stops if another client has deleted the previous draft
   await store.connection.call("Email/set", { destroy: [stored.emailId] });
   await assert.rejects(Composition.fromStored(store, [ANNA], stored, newHost()).send(), DraftSuperseded);
   assert.deepEqual(server.sent, []);
+});
+
+test("the user's own folder Scheduled is taken over only if it is empty", async () => {
+  for (const isEmpty of [true, false]) {
+    const { store } = await openDrafts();
+    await store.connection.call("Mailbox/set", { create: { own: { name: "Scheduled", parentId: null } } });
+    await store.refreshMailboxes();
+    const own = store.mailboxes.value.find(({ name }) => name === "Scheduled")?.id ?? "";
+    const email = { mailboxIds: { [own]: true }, keywords: {}, bodyValues: {} };
+    if (!isEmpty) await store.connection.call("Email/set", { create: { email } });
+    const { id, name, role } = await waitingMailbox(store);
+    assert.deepEqual([id === own, name, role], [isEmpty, isEmpty ? "Scheduled" : "Scheduled 2", "scheduled"]);
+  }
+});
+
+test("a canceled reply takes back the original's mark, unless an earlier reply was sent", async () => {
+  for (const hasEarlier of [false, true]) {
+    const { server, store } = await openDrafts();
+    const add = async (fields: object) => {
+      const create = { x: { mailboxIds: {}, keywords: {}, bodyValues: {}, from: [ANNA], ...fields } };
+      return (await store.connection.call<{ created: { x: Email } }>("Email/set", { create })).created.x.id;
+    };
+    const original = await add({ keywords: { $answered: true } });
+    const references = server.email(original)?.messageId;
+    if (hasEarlier) await add({ references, inReplyTo: references });
+    await unmarkOriginal(store, [], await add({ references, inReplyTo: references, keywords: { $draft: true } }));
+    assert.equal(Boolean(server.email(original)?.keywords.$answered), hasEarlier);
+  }
 });

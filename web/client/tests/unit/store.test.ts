@@ -185,3 +185,17 @@ test("a pending deletion spares mail that has left the folder, and mail that is 
     [moved, spared],
   );
 });
+
+test("the deletion that a closing page sends spares mail that has left the folder", async () => {
+  const { account, store, list } = await openInbox();
+  const [moved = "", deleted = ""] = list.loadedIds;
+  store.destroy([moved, deleted], 60_000, "deletion", store.mailboxByRole("inbox")?.id);
+  store.outbox.close();
+  const update = { [moved]: { mailboxIds: { [store.mailboxByRole("drafts")?.id ?? ""]: true } } };
+  await store.connection.call("Email/set", { update });
+  account.server.execute(JSON.parse(account.storage.getItem("outbox") ?? "")[0].body);
+  assert.deepEqual(
+    [moved, deleted].filter((id) => account.server.email(id)),
+    [moved],
+  );
+});
