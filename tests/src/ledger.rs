@@ -278,6 +278,25 @@ impl Ledger {
         here
     }
 
+    /// Checks the place and body of a message that a client has read; [`Ledger::check`] reports a
+    /// mismatch. Returns its name if it is intact and [settled](Ledger::settled).
+    pub fn check_read(&mut self, mailbox: &str, message: &[u8]) -> Option<String> {
+        let Some(name) = self.name_of(mailbox, message) else {
+            self.note(format!("read a message in {mailbox} that nobody sent"));
+            return None;
+        };
+        let entry = &self.entries[&name];
+        let fault = if !entry.places.contains(&Some(mailbox.to_owned())) {
+            format!("it should be in {:?}", entry.places)
+        } else if entry.digest != body_digest(message) {
+            "its body changed".to_owned()
+        } else {
+            return (entry.places.len() == 1 && !entry.is_flagging).then_some(name);
+        };
+        self.note(format!("read message {name} in {mailbox}: {fault}"));
+        None
+    }
+
     /// Messages whose sending was not answered.
     pub fn unanswered(&self) -> Vec<String> {
         self.entries
@@ -484,6 +503,20 @@ mod tests {
             highest_modseq: Some(u64::from(uid_next)),
             messages: messages.collect(),
         }
+    }
+
+    #[test]
+    fn reads_of_changed_deleted_and_unknown_messages_are_violations() {
+        let mut ledger = Ledger::new("a");
+        ledger.sending("x", &mail("x"), "INBOX", Vec::new());
+        assert_eq!(ledger.check_read("INBOX", &mail("x")), None, "in doubt");
+        ledger.arrived("x", None);
+        assert_eq!(ledger.check_read("INBOX", &mail("x")).as_deref(), Some("x"));
+        assert_eq!(ledger.check_read("INBOX", &mail("x").repeat(2)), None);
+        ledger.moved("x", None);
+        assert_eq!(ledger.check_read("INBOX", &mail("x")), None);
+        assert_eq!(ledger.check_read("INBOX", &mail("y")), None);
+        assert_eq!(ledger.check(&[]).len(), 3);
     }
 
     fn ledger(ids: &[&str]) -> Ledger {

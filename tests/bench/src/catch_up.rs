@@ -95,10 +95,7 @@ fn come_back(cluster: &mut Cluster) -> io::Result<()> {
     while begun.elapsed() < CATCH_UP_TIMEOUT {
         thread::sleep(POLL_INTERVAL);
         // It does not answer while it starts.
-        let applied = applied_indexes(&node_status(cluster, RETURNS).unwrap_or_default());
-        if applied.len() == wanted.len()
-            && applied.iter().zip(&wanted).all(|(is, ought)| is >= ought)
-        {
+        if has_applied(&node_status(cluster, RETURNS).unwrap_or_default(), &wanted) {
             return Ok(());
         }
     }
@@ -112,7 +109,13 @@ fn node_status(cluster: &Cluster, node: usize) -> io::Result<Value> {
     Ok(cluster.member(node).ask(&["status"], "")?["node"].take())
 }
 
-fn applied_indexes(node: &Value) -> Vec<u64> {
+/// True if every group in a node's status has reached its wanted index.
+pub(crate) fn has_applied(node: &Value, wanted: &[u64]) -> bool {
+    let applied = applied_indexes(node);
+    applied.len() == wanted.len() && applied.iter().zip(wanted).all(|(is, ought)| is >= ought)
+}
+
+pub(crate) fn applied_indexes(node: &Value) -> Vec<u64> {
     let groups = node["groups"].as_array().into_iter().flatten();
     groups
         .filter_map(|group| group["applied_index"].as_u64())

@@ -14,7 +14,8 @@
 //! instructions per operation, which do not depend on the machine's load. `calibration` compares
 //! the generated mail with real mail. `overload` measures quiet users beside heavy loads, and
 //! `spam` the accuracy of the spam filter. `links` measures commands between distant nodes, and
-//! `full_text` the search index beside Xapian.
+//! `full_text` the search index beside Xapian. `soak` runs a cluster for long, and a large shard
+//! through its upkeep.
 //!
 //! *Architecture Invariant:* no crate depends on this one, and it shares no code with the crates that
 //! it measures. Tools that tests also need belong in `mailrook-tests`.
@@ -50,6 +51,7 @@ mod scrub;
 mod search_index;
 mod senders;
 mod size;
+mod soak;
 mod spam;
 mod storage;
 mod stored_mail;
@@ -90,6 +92,7 @@ pub use proxy::{
 pub use sample::{Better, Meter, Metric, Reading, Sample, median};
 pub use scrub::measure_scrub;
 pub use size::{SIZE_PARTS, SizeOptions, measure_size};
+pub use soak::{run_soak, run_upkeep};
 pub use spam::measure_spam;
 pub use stored_mail::{measure_garbage_collection, measure_start_up};
 pub use survive::{Blow, Stalls, Work, measure_survival, survival_table};

@@ -21,7 +21,7 @@ use benchmark::{
     measure_idle_connections, measure_instructions, measure_jmap, measure_latency, measure_ldap,
     measure_links, measure_moves, measure_outgoing, measure_overload, measure_scrub, measure_size,
     measure_spam, measure_start_up, measure_survival, measure_trace, measure_ways, moves_table,
-    run, survival_table, ways_table,
+    run, run_soak, run_upkeep, survival_table, ways_table,
 };
 use mailrook_tests::harness::raise_file_limit;
 
@@ -51,6 +51,10 @@ Usage: mailrook-bench [--only NAME… | --all] [--quick] [--peer-only | --mailro
        mailrook-bench scrub [MEGABYTES [ROUNDS]]
        mailrook-bench trace [ROUNDS [EVENTS]]
        mailrook-bench size [messages|folders|accounts]… [--quick] [--dir DIR]
+       mailrook-bench soak [--minutes N] [--cycles N] [--accounts N] [--rate N] [--stall SECONDS]
+                      [--megabytes N] [--limit MIB] [--timeout MINUTES] [--keep-free GB] [--out DIR]
+       mailrook-bench upkeep [--no-index-wait]
+                      [--megabytes N] [--limit MIB] [--timeout MINUTES] [--keep-free GB] [--out DIR]
        mailrook-bench gc [MEGABYTES [ROUNDS]]
        mailrook-bench start-up [MEGABYTES]
        mailrook-bench jmap [--rounds N] [--messages N] [--dir DIR]
@@ -101,6 +105,11 @@ beside a tenth of them.
 10 % of it, and deliveries meanwhile (3 rounds).
 `size` measures commands in mailboxes of up to a million messages, accounts of up to 10,000 mailboxes, and beside up to a million
 accounts: how much longer each takes when everything is ten times as large.
+`soak` runs three nodes with --megabytes of mail (3,000) for --minutes (90), through --cycles (4) of moves, a kill, a backup, a replacement,
+a scrub and an erasure. Its --accounts (60) share a --rate of operations per second (40), none of which may take longer than --stall (30).
+`upkeep` measures scrub, erasure and rebuild of one shard with --megabytes (30,000); with --no-index-wait, while it is still being indexed.
+Both limit each node to --limit (1,024), give up a wait after --timeout (15 and 120), stop before less than --keep-free (15) is left in TMPDIR,
+and write samples, a plot and logs to --out (a new directory in TMPDIR).
 `gc` measures deliveries while three nodes with so much mail (1,000 MB) erase a tenth of it, beside those before and after (1 round).
 `start-up` measures the start of a node and its memory with so much mail (5,000 MB), and with a tenth of it.
 `jmap` measures JMAP in a mailbox of 100,000 messages beside Cyrus, which it fetches from Debian and does not install: the newest
@@ -531,6 +540,8 @@ fn bench() -> io::Result<()> {
         Some(("scrub", rest)) => return scrub(rest),
         Some(("trace", rest)) => return trace(rest),
         Some(("size", rest)) => return size(rest),
+        Some(("soak", rest)) => return run_soak(rest),
+        Some(("upkeep", rest)) => return run_upkeep(rest),
         Some(("gc", rest)) => return garbage_collection(rest),
         Some(("start-up", rest)) => return start_up(rest),
         Some(("jmap", rest)) => return jmap(rest),

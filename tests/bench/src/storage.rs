@@ -1,5 +1,6 @@
 //! A server's files: their size on disk, and their eviction from the page cache.
 
+use std::env;
 use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -27,7 +28,21 @@ pub(crate) fn bytes_of_search_index(folder: &Path) -> io::Result<u64> {
     allocated_bytes(folder, |path| path.starts_with(&index))
 }
 
-fn allocated_bytes(folder: &Path, is_counted: impl Fn(&Path) -> bool) -> io::Result<u64> {
+/// Fails if the temporary directory is unfit for nodes with a memory limit.
+pub(crate) fn require_temp_on_disk() -> io::Result<()> {
+    if statfs(env::temp_dir())?.f_type == TMPFS_MAGIC {
+        return Err(io::Error::other(
+            "mail on tmpfs would count as the nodes' memory; set TMPDIR to a directory on a disk",
+        ));
+    }
+    Ok(())
+}
+
+/// Allocated bytes of the selected files below a directory.
+pub(crate) fn allocated_bytes(
+    folder: &Path,
+    is_counted: impl Fn(&Path) -> bool,
+) -> io::Result<u64> {
     let counted = entries(folder)?
         .into_iter()
         .filter(|(path, _)| is_counted(path));

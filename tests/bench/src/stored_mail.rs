@@ -12,7 +12,7 @@ use super::sample::median;
 use super::search_index;
 
 /// Time after which a forced erasure takes the bodies of deleted mail: five minutes, and some seconds.
-const BODY_RETENTION: Duration = Duration::from_secs(310);
+pub(crate) const BODY_RETENTION: Duration = Duration::from_secs(310);
 /// Duration of the deliveries without garbage collection, before and after it.
 const WINDOW: Duration = Duration::from_secs(20);
 /// Duration of the deliveries that fill the caches after a restart.
@@ -76,7 +76,7 @@ fn erase(cluster: &Cluster) -> io::Result<()> {
 }
 
 /// Bytes that the garbage collection of all nodes has written.
-fn written_bytes(cluster: &Cluster) -> io::Result<u64> {
+pub(crate) fn written_bytes(cluster: &Cluster) -> io::Result<u64> {
     let of_node = |node: usize| {
         let status = cluster.member(node).ask(&["status"], "")?;
         let bytes = status["node"]["garbage"]["written_bytes"].as_u64();
@@ -86,7 +86,7 @@ fn written_bytes(cluster: &Cluster) -> io::Result<u64> {
 }
 
 /// Deletes every tenth message, so that every blob file has garbage.
-fn delete_a_tenth(cluster: &Cluster) -> io::Result<()> {
+pub(crate) fn delete_a_tenth(cluster: &Cluster) -> io::Result<()> {
     for account in 0..cluster.accounts().len() {
         let mut imap = cluster.imap(0, account)?;
         let messages = imap.ok("SELECT INBOX")?.exists().unwrap_or(0);

@@ -15,7 +15,7 @@ use super::network::Network;
 use super::shim::Control;
 use super::space::Space;
 use super::{ServerCertificate, SmallDisk};
-use crate::harness::{Ports, http_get, wait_until};
+use crate::harness::{MemoryCgroups, Ports, http_get, wait_until};
 
 /// Ports of every node: each has its own loopback. Other systems reach a node at its address and
 /// port 25.
@@ -63,6 +63,7 @@ pub struct Member {
     log: PathBuf,
     environment: HashMap<String, String>,
     child: Option<Child>,
+    cgroups: Option<Arc<MemoryCgroups>>,
     /// Program for the next start.
     pub program: PathBuf,
     /// Speed of its disk, and its clock.
@@ -97,6 +98,10 @@ pub struct MemberOptions<'a> {
     pub settings: &'a str,
     /// Additional lines of its section `[store]`.
     pub store_settings: &'a str,
+    /// Additional lines of its section `[listen]`.
+    pub listen_settings: &'a str,
+    /// Memory limits, by node index.
+    pub cgroups: Option<Arc<MemoryCgroups>>,
     /// Program that it runs.
     pub program: PathBuf,
 }
@@ -124,6 +129,7 @@ impl Member {
             log: folder.join("mailrook.log"),
             environment: options.environment.clone(),
             child: None,
+            cgroups: options.cgroups.clone(),
             program: options.program.clone(),
             control,
             disk,
@@ -138,6 +144,16 @@ impl Member {
     /// Namespaces of the node.
     pub fn space(&self) -> &Arc<Space> {
         &self.space
+    }
+
+    /// Data directory. On a [`SmallDisk`], it is visible only in the node's namespace.
+    pub fn data(&self) -> PathBuf {
+        self.config.with_file_name("disk/data")
+    }
+
+    /// Log file of all starts.
+    pub fn log(&self) -> &Path {
+        &self.log
     }
 
     /// Process ID, if it runs.
@@ -179,7 +195,8 @@ impl Member {
         )))
     }
 
-    fn command(&self) -> Command {
+    /// The program with this node's configuration, in its namespaces.
+    pub fn command(&self) -> Command {
         let mut command = self.space.command(&self.program);
         command.arg("--config").arg(&self.config);
         command
@@ -192,13 +209,16 @@ impl Member {
         }
         // Tests and benchmarks reuse a cluster, so earlier kills must not decide which node leads.
         // The disk may be mounted only in the node's namespace.
-        let crashes = self.config.with_file_name("disk/data/crashes");
+        let crashes = self.data().join("crashes");
         self.space.command("rm").arg("-f").arg(crashes).output()?;
         let log = OpenOptions::new()
             .create(true)
             .append(true)
             .open(&self.log)?;
         let mut command = self.command();
+        if let Some(cgroups) = &self.cgroups {
+            command = cgroups.wrap(self.number, &command);
+        }
         self.control.load(&mut command);
         command.arg("serve");
         if [PLANT, "MAILROOK_FEATURE_LEVEL_MAX"]
@@ -333,6 +353,7 @@ fn config_text(options: &MemberOptions, data: &Path) -> String {
         let addresses: Vec<String> = network.into_iter().chain(loopback).collect();
         listen += &format!("{service} = [{}]\n", addresses.join(", "));
     }
+    listen += options.listen_settings;
     let connections = options.connections_max.map_or(String::new(), |max| {
         format!("[connections]\nmax = {max}\nper_address_max = {max}\n\n")
     });

@@ -19,7 +19,7 @@ use super::space::Space;
 use super::sweeper::Sweeper;
 use super::view::View;
 use crate::client::Imap;
-use crate::harness::{Account, Ports, mailrook_bin, wait_until};
+use crate::harness::{Account, MemoryCgroups, Ports, mailrook_bin, wait_until};
 
 /// Timeout of a start with keys, tables and elections of all nodes, on a busy machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(90);
@@ -61,6 +61,10 @@ pub struct ClusterOptions {
     pub settings: String,
     /// Additional lines of each node's section `[store]`.
     pub store_settings: String,
+    /// Additional lines of each node's section `[listen]`.
+    pub listen_settings: String,
+    /// Memory limits: one cgroup for each node that is ever added.
+    pub cgroups: Option<Arc<MemoryCgroups>>,
     /// Program that the nodes run, if not the one under test.
     pub program: Option<PathBuf>,
 }
@@ -79,6 +83,8 @@ impl Default for ClusterOptions {
             serves_network: false,
             settings: String::new(),
             store_settings: String::new(),
+            listen_settings: String::new(),
+            cgroups: None,
             program: None,
         }
     }
@@ -130,6 +136,21 @@ impl Cluster {
 
     /// Adds a node; returns its index.
     pub fn add_node(&mut self) -> io::Result<usize> {
+        self.add_node_with(|cluster, member| {
+            if member.number == 0 {
+                return member.ask(&["cluster", "init"], "").map(drop);
+            }
+            let token = cluster.anyone()?.ask(&["node", "token"], "")?;
+            let token = token["token"].as_str().unwrap_or_default();
+            member.ask(&["node", "join", token], "").map(drop)
+        })
+    }
+
+    /// Adds a node whose data directory `prepare` creates; returns its index.
+    pub fn add_node_with(
+        &mut self,
+        prepare: impl FnOnce(&Self, &Member) -> io::Result<()>,
+    ) -> io::Result<usize> {
         let number = self.network.add_node()?;
         let folder = self.folder.join(name(number));
         fs::create_dir(&folder)?;
@@ -147,18 +168,16 @@ impl Cluster {
             serves_network: self.options.serves_network,
             settings: &self.options.settings,
             store_settings: &self.options.store_settings,
+            listen_settings: &self.options.listen_settings,
+            cgroups: self.options.cgroups.clone(),
             program: self.program()?,
         };
         let space = Arc::clone(self.network.space(number));
         let member = Member::new(space, control, &options)?;
-        if number == 0 {
-            member.ask(&["cluster", "init"], "")?;
-        } else {
-            let token = self.anyone()?.ask(&["node", "token"], "")?;
-            let token = token["token"].as_str().unwrap_or_default().to_owned();
-            member.ask(&["node", "join", &token], "")?;
-        }
+        let prepared = prepare(self, &member);
+        // Even a failed node keeps its index, as it does in the network.
         self.members.push(member);
+        prepared.inspect_err(|_| self.removed.push(number))?;
         self.start_node(number)?;
         self.wait_until_ready(number)?;
         Ok(number)
@@ -316,6 +335,14 @@ impl Cluster {
         wait_until(READY_TIMEOUT, &what, empty)?;
         self.anyone()?.ask(&["node", "remove", &name], "")?;
         self.stop(number)
+    }
+
+    /// Kills a node and deletes its data, without telling the others. It is no longer counted.
+    pub fn destroy_node(&mut self, number: usize) -> io::Result<()> {
+        self.kill9(number)?;
+        self.removed.push(number);
+        let member = &self.members[number];
+        fs::remove_dir_all(member.space().path(&member.data()))
     }
 
     /// Ends every fault: all nodes run, reach each other, and have fast disks with free space and

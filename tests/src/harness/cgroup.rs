@@ -16,6 +16,7 @@ done"#;
 
 /// Cgroups with the same memory limit and no swap. They are removed when this value is dropped, or
 /// this process ends.
+#[derive(Debug)]
 pub struct MemoryCgroups {
     parent: PathBuf,
     groups: Vec<PathBuf>,
@@ -36,8 +37,19 @@ impl MemoryCgroups {
         })
     }
 
+    /// Number of processes in all cgroups that the kernel has killed for lack of memory.
+    pub fn oom_kills(&self) -> io::Result<u64> {
+        let of_group = |group: &PathBuf| -> io::Result<u64> {
+            let events = fs::read_to_string(group.join("memory.events"))
+                .or_else(|_| fs::read_to_string(group.join("memory.oom_control")))?;
+            let count = events.lines().find_map(|l| l.strip_prefix("oom_kill "));
+            count.unwrap_or_default().parse().map_err(io::Error::other)
+        };
+        self.groups.iter().map(of_group).sum()
+    }
+
     /// Wraps the program and arguments of `command`, so that it starts in the cgroup with this index.
-    pub(super) fn wrap(&self, index: usize, command: &Command) -> Command {
+    pub(crate) fn wrap(&self, index: usize, command: &Command) -> Command {
         let mut shell = Command::new("/bin/sh");
         shell
             .args(["-c", r#"echo $$ >"$0" && exec "$@""#])

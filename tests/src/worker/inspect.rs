@@ -23,7 +23,7 @@ impl Worker {
             }
             let seen: Vec<SeenMailbox> = here
                 .into_iter()
-                .map(|name| look(&mut imap, name))
+                .map(|name| read_mailbox(&mut imap, name))
                 .collect::<io::Result<_>>()?;
             violations.extend(self.ledgers[index].check(&seen));
             imap.logout()?;
@@ -67,7 +67,8 @@ impl Worker {
     }
 }
 
-fn look(imap: &mut Imap, name: &str) -> io::Result<SeenMailbox> {
+/// Downloads a mailbox, for comparison with a ledger.
+pub fn read_mailbox(imap: &mut Imap, name: &str) -> io::Result<SeenMailbox> {
     let reply = imap.ok(&format!("SELECT {name} (CONDSTORE)"))?;
     let number = |code: &str| {
         reply

@@ -23,6 +23,8 @@ use crate::corpus::{Corpus, Message};
 use crate::harness::{Account, Ports};
 use crate::ledger::{Ledger, Violation};
 
+pub use inspect::read_mailbox;
+
 /// Kinds of load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Job {

@@ -59,7 +59,11 @@ pub(super) fn during<T>(cluster: &Cluster, work: impl FnOnce() -> T) -> (T, Heal
     (result, health)
 }
 
-fn add_problems(member: &Member, problems: &mut BTreeMap<String, String>) -> io::Result<()> {
+/// Adds the problems in a node's `status`, keyed by their text without numbers.
+pub(crate) fn add_problems(
+    member: &Member,
+    problems: &mut BTreeMap<String, String>,
+) -> io::Result<()> {
     let output = member.output(&["status", "--json"], "")?;
     let status: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
     let listed = status["problems"].as_array();
@@ -89,7 +93,7 @@ fn sum_of_terms(members: &[&Member]) -> io::Result<u64> {
 }
 
 /// Fetches a page. Unlike `http_get`, this waits long enough to measure a stall.
-fn get(member: &Member, path: &str) -> io::Result<String> {
+pub(crate) fn get(member: &Member, path: &str) -> io::Result<String> {
     let mut conn = member.space().within(|| Conn::connect(PORTS.http))??;
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     conn.send(request.as_bytes())?;

@@ -1,15 +1,14 @@
 //! Large messages over SMTP, IMAP and JMAP at once, on nodes in memory cgroups.
 
-use std::env;
 use std::io;
 use std::time::{Duration, Instant};
 
 use mailrook_tests::harness::{MemoryCgroups, Node, NodeOptions, ResidentMemory};
 use mailrook_tests::overload::{Check, Load, Site, Uploads, watch};
-use rustix::fs::{FsWord, statfs};
 
 use super::options::{OverloadOptions, Size};
 use super::report::{Row, seconds};
+use crate::storage::require_temp_on_disk;
 
 pub(super) const SIZE: Size = Size::new(40, 25_000, "KB");
 pub(super) const COLUMNS: [&str; 8] = [
@@ -27,8 +26,6 @@ const SENDERS_PER_CLIENT: usize = 10;
 /// One recipient per shard.
 const ACCOUNTS: u32 = 8;
 const SAMPLE_PAUSE: Duration = Duration::from_millis(20);
-/// From statfs(2).
-const TMPFS_MAGIC: FsWord = 0x0102_1994;
 
 pub(super) fn measure(size: Size, options: &OverloadOptions) -> io::Result<Row> {
     let cluster = start(options)?;
@@ -74,11 +71,7 @@ pub(super) fn measure(size: Size, options: &OverloadOptions) -> io::Result<Row> 
 }
 
 fn start(options: &OverloadOptions) -> io::Result<Node> {
-    if statfs(env::temp_dir())?.f_type == TMPFS_MAGIC {
-        return Err(io::Error::other(
-            "mail on tmpfs would count as the nodes' memory; set TMPDIR to a directory on a disk",
-        ));
-    }
+    require_temp_on_disk()?;
     let cgroups = MemoryCgroups::new(options.nodes.into(), options.limit_mebibytes << 20)?;
     let mut cluster = Node::start_with(NodeOptions {
         nodes: options.nodes,

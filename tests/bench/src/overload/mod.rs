@@ -1,7 +1,7 @@
 //! Quiet users beside heavy loads, on three nodes and on the peer; and large messages on nodes with
 //! little memory. `docs/reference/performance.md` describes the method.
 
-mod health;
+pub(crate) mod health;
 mod loads;
 mod memory_limit;
 mod options;

@@ -1,0 +1,149 @@
+//! Judges the samples of a run.
+
+use std::fmt::Write as _;
+use std::io;
+use std::ops::Range;
+
+use super::ensure;
+use super::options::Options;
+use super::recorder::{CPU, DISK, FILES, MEMORY, Record};
+use crate::sample::median;
+
+/// The node that is never restarted.
+const SURVIVOR: &str = "node1";
+/// Tolerated growth from the third quarter to the last: this factor, and each metric's slack.
+const GROWTH_MAX: f64 = 1.05;
+pub(super) const LEVEL_METRICS: [(&str, f64); 2] = [(MEMORY, 8.0), (FILES, 16.0)];
+/// In a shorter run, the caches are still filling.
+const LEVEL_SECONDS_MIN: f64 = 1_800.0;
+const RATE_SHARE_MIN: f64 = 0.8;
+const OPERATIONS_PER_ERROR_MIN: usize = 1_000;
+
+/// Checks that a metric is level in the second half of the users' `period`.
+pub(super) fn level(
+    record: &Record,
+    metric: &str,
+    slack: f64,
+    period: &Range<f64>,
+) -> io::Result<String> {
+    let points = record
+        .samples
+        .get(metric)
+        .and_then(|series| series.get(SURVIVOR));
+    let seconds = period.end - period.start;
+    let [third, last] = [0.5, 0.75].map(|share: f64| {
+        let start = period.start + share * seconds;
+        let quarter = start..start + seconds / 4.0;
+        let inside = points
+            .into_iter()
+            .flatten()
+            .filter(|point| quarter.contains(&point.0));
+        median(&inside.map(|point| point.1).collect::<Vec<_>>()).0
+    });
+    let text =
+        format!("{metric} of {SURVIVOR}: {third:.0} in the third quarter, {last:.0} in the last");
+    if seconds < LEVEL_SECONDS_MIN {
+        return Ok(text + "; the run is too short to judge");
+    }
+    // Without samples a median is NaN, which fails.
+    ensure(last <= third * GROWTH_MAX + slack, &text)?;
+    Ok(text)
+}
+
+/// Checks that users completed each of these operations, promptly and at their rate.
+pub(super) fn service(
+    record: &Record,
+    options: &Options,
+    names: &[&str],
+    seconds: f64,
+) -> io::Result<String> {
+    let mut count = 0;
+    for &name in names {
+        let Some(latencies) = record.latencies.get(name) else {
+            return Err(io::Error::other(format!("{name} never succeeded")));
+        };
+        let longest = median(latencies).2 / 1e3;
+        ensure(
+            longest < options.stall.as_secs_f64(),
+            format!("{name} stalled for {longest:.0} s"),
+        )?;
+        count += latencies.len();
+    }
+    let (rate, errors) = (count as f64 / seconds, record.unexpected_errors);
+    let text = format!(
+        "{rate:.1} of {} operations per second; {errors} errors while all nodes were up",
+        options.rate
+    );
+    ensure(rate >= f64::from(options.rate) * RATE_SHARE_MIN, &text)?;
+    ensure(errors * OPERATIONS_PER_ERROR_MIN <= count, &text)?;
+    Ok(text)
+}
+
+/// Table of latencies and resources over the whole run.
+pub(super) fn summary(record: &Record) -> String {
+    let mut table =
+        String::from("\n| series | count | median | p99 | maximum |\n|---|---|---|---|---|\n");
+    let mut row = |label: String, mut values: Vec<f64>| {
+        values.sort_by(f64::total_cmp);
+        let count = values.len();
+        let [middle, p99, max] = [count / 2, count * 99 / 100, count - 1].map(|at| values[at]);
+        let _ = writeln!(
+            table,
+            "| {label} | {count} | {middle:.2} | {p99:.2} | {max:.2} |"
+        );
+    };
+    for (name, latencies) in &record.latencies {
+        row(format!("{name} (ms)"), latencies.clone());
+    }
+    for metric in [MEMORY, FILES, DISK, CPU] {
+        for (node, points) in record.samples.get(metric).into_iter().flatten() {
+            row(
+                format!("{node}, {metric}"),
+                points.iter().map(|point| point.1).collect(),
+            );
+        }
+    }
+    table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leak_fails_the_verdict_but_warm_up_and_spikes_pass() {
+        let period = 0.0..4_000.0;
+        let passes = |memory: fn(f64) -> f64| {
+            let points = (0..4_000_u32).map(f64::from).map(|at| (at, memory(at)));
+            let mut record = Record::default();
+            record
+                .samples
+                .entry(MEMORY)
+                .or_default()
+                .insert(SURVIVOR.to_owned(), points.collect());
+            level(&record, MEMORY, 8.0, &period).is_ok()
+        };
+        assert!(passes(|at| at.min(2_000.0) / 4.0));
+        assert!(passes(|at| if at > 3_900.0 { 900.0 } else { 400.0 }));
+        assert!(!passes(|at| 300.0 + at / 25.0));
+        assert!(level(&Record::default(), MEMORY, 8.0, &period).is_err());
+    }
+
+    #[test]
+    fn stalls_errors_a_low_rate_and_a_missing_protocol_fail_the_verdict() {
+        let options = Options::parse("soak", &[]).unwrap();
+        let passes = |names: &[&str], longest_ms: f64, errors: usize, seconds: f64| {
+            let mut latencies = vec![5.0; 1_000];
+            latencies.push(longest_ms);
+            let mut record = Record::default();
+            record.latencies.insert("smtp", latencies);
+            record.unexpected_errors += errors;
+            service(&record, &options, names, seconds).is_ok()
+        };
+        assert!(passes(&["smtp"], 29_000.0, 1, 25.0));
+        assert!(!passes(&["smtp"], 31_000.0, 1, 25.0));
+        assert!(!passes(&["smtp"], 29_000.0, 2, 25.0));
+        assert!(!passes(&["smtp"], 29_000.0, 1, 50.0));
+        assert!(!passes(&["smtp", "pop3"], 29_000.0, 1, 25.0));
+    }
+}
