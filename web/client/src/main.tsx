@@ -1,27 +1,36 @@
 /** Entry point: shows the account if the browser is signed in, and the sign-in form otherwise. */
-import { signal, useSignalEffect } from "@preact/signals";
+
+import { effect, signal, useSignalEffect } from "@preact/signals";
 import { render } from "preact";
 import { App } from "./app.ts";
-import { Connection } from "./jmap/connection.ts";
-import { isSignedOut, SignedOut, sleep } from "./jmap/http.ts";
+import { Connection, ownAccountId } from "./jmap/connection.ts";
+import { endRetries, isSignedOut, SignedOut, sleep, whenUnanswered } from "./jmap/http.ts";
 import { Outbox } from "./jmap/outbox.ts";
 import { listenForKeys } from "./keyboard.ts";
-import { settings } from "./mail/settings.ts";
+import { forgetImageSenders } from "./mail/image-senders.ts";
+import { changeSettings, settings } from "./mail/settings.ts";
 import { takeMailtoLink } from "./mailto-handler.ts";
 import { syncMailCache } from "./offline/mail-cache.ts";
 import { readSnapshot, removeSnapshot } from "./offline/snapshot.ts";
-import { followPush } from "./push.ts";
+import { endNotifications, followPush } from "./push.ts";
+import { readCookie } from "./session/cookies.ts";
+import { followLifetime, isAbandoned } from "./session/lifetime.ts";
+import { finishSignOut, type LockReason, lockReason, SETTLE_MS_MAX, signOut } from "./session/sign-out.ts";
+import { openVault } from "./session/vault.ts";
+import type { Texts } from "./texts/en.ts";
 import { language, t } from "./texts/index.ts";
 import { followLanguage } from "./texts/languages.ts";
 import { AppContext } from "./ui/context.ts";
+import { keyBuffer } from "./ui/drafts.ts";
 import { prefetchLazyChunk, requireLazyChunk } from "./ui/lazy-loader.ts";
 import { Shell } from "./ui/shell.tsx";
 import { SignIn } from "./ui/sign-in.tsx";
 import { resumeAfterSignOn } from "./ui/single-sign-on.ts";
 import { WaitingLine } from "./ui/waiting-line.tsx";
+import "./session/form-history.ts";
 import "./styles/index.css";
 
-type Place = { app: App } | { app: null; isReturn: boolean };
+type Place = { app: App } | { app: null; note: keyof Texts | undefined };
 
 /** Maximum time that the page stays blank, to avoid flashing an empty list just before its rows arrive. */
 const BLANK_MS_MAX = 150;
@@ -35,6 +44,9 @@ const DRAWING_MS = 100;
 /** Maximum time that the page waits for a translation. It then starts in English. */
 const LANGUAGE_WAIT_MS_MAX = 1_000;
 
+/** Time that signing out gives a server that is slow or failing over. */
+const OUTAGE_WAIT_MS = 3_000;
+
 const languageReady = Promise.race([followLanguage(), sleep(LANGUAGE_WAIT_MS_MAX)]);
 
 const place = signal<Place | null>(null);
@@ -43,12 +55,45 @@ const place = signal<Place | null>(null);
 let signOnFailure = resumeAfterSignOn();
 
 /** Handles a missing or revoked session. The device may be lost, so only pending changes are kept in the browser. */
-function leave(isReturn: boolean): void {
-  place.peek()?.app?.stop();
-  place.peek()?.app?.store.forget();
+function close(app: App | null | undefined): void {
   removeSnapshot().catch(() => {});
-  place.value = { app: null, isReturn };
+  if (!app) return;
+  app.stop();
+  app.store.forget();
+  endRetries();
+  keyBuffer.value = "";
 }
+
+function leave(note?: keyof Texts): void {
+  close(place.peek()?.app);
+  place.value = { app: null, note };
+}
+
+/** Ends the session of a page that is already locked. Pending changes that miss the server wait for the next sign-in. */
+async function leaveLocked(app: App, reason: LockReason): Promise<void> {
+  const outage = whenUnanswered().then(() => sleep(OUTAGE_WAIT_MS));
+  // Shortcuts would still act on the hidden mail.
+  const ignore = (event: Event) => app.isStopped || event.stopImmediatePropagation();
+  addEventListener("keydown", ignore, true);
+  endNotifications().catch(() => {});
+  const isSettled = (await Promise.race([app.settle(), outage, sleep(SETTLE_MS_MAX)])) && app.unsaved.size === 0;
+  close(app);
+  if (reason !== "idle") history.replaceState(null, "", "./");
+  const finished = reason === "otherTab" ? null : finishSignOut().then((provider) => provider ?? "./");
+  if (reason === "user") {
+    forgetImageSenders();
+    // Leaving the page also clears its memory, but would hide the warning.
+    const next = isSettled && (await Promise.race([finished, whenUnanswered(), sleep(SETTLE_MS_MAX)]));
+    if (next) return location.replace(next);
+  }
+  place.value = { app: null, note: !isSettled ? "signOutUnsaved" : reason === "idle" ? "signedOut" : undefined };
+}
+
+effect(() => {
+  const [app, reason] = [place.value?.app, lockReason.value];
+  // Deferred, because the page may be starting.
+  if (app && reason) queueMicrotask(() => void leaveLocked(app, reason));
+});
 
 /** Loads the rows first, because loading the rest of the client would delay them. */
 async function begin(app: App, hasKeptMail: boolean): Promise<void> {
@@ -61,6 +106,7 @@ async function begin(app: App, hasKeptMail: boolean): Promise<void> {
   signOnFailure = undefined;
   const stop = app.start();
   listenForKeys(app, stop);
+  followLifetime(app.connection.session.mailrookBrowser, stop);
   if (!hasKeptMail) await Promise.race([loaded, sleep(ROWS_WAIT_MS_MAX)]);
   await sleep(DRAWING_MS);
   if (app.isStopped) return;
@@ -79,19 +125,32 @@ function installWorker(): void {
 }
 
 async function enter(): Promise<void> {
+  if (readCookie("signing-out")) {
+    leave();
+    return void finishSignOut();
+  }
   isSignedOut.value = false;
+  lockReason.value = null;
   try {
     const snapshot = settings.value.keepsMail ? await readSnapshot().catch(() => null) : null;
     const connection = await Connection.open(snapshot?.session ?? null);
+    const facts = connection.session.mailrookBrowser;
+    if (await isAbandoned(facts)) {
+      signOut("idle");
+      leave("signedOut");
+      return void finishSignOut();
+    }
+    if (facts?.isTemporary) changeSettings({ keepsMail: false, hasWebPush: false });
+    await openVault(connection.session, connection.accountId);
     // Another user may have signed in from another tab.
-    const own = snapshot?.session.username === connection.session.username ? snapshot : null;
+    const own = snapshot && ownAccountId(snapshot.session) === connection.accountId ? snapshot : null;
     const link = takeMailtoLink();
-    const app = new App(connection, await Outbox.open(connection), () => leave(true), own);
+    const app = new App(connection, await Outbox.open(connection), () => lockReason.peek() ?? leave("signedOut"), own);
     await begin(app, own !== null);
     if (link) await (await requireLazyChunk()).writeTo(app, link);
   } catch (error) {
     if (!(error instanceof SignedOut)) throw error;
-    leave(false);
+    leave();
   }
 }
 
@@ -108,12 +167,17 @@ function Root() {
   return (
     <>
       <WaitingLine />
-      {here?.app && (
+      {here?.app && lockReason.value && (
+        <main class="sign-in">
+          <p role="status">{t("signingOut")}</p>
+        </main>
+      )}
+      {here?.app && !lockReason.value && (
         <AppContext.Provider value={here.app}>
           <Shell />
         </AppContext.Provider>
       )}
-      {here?.app === null && <SignIn isReturn={here.isReturn} failure={signOnFailure} onSignedIn={enterAfterForm} />}
+      {here?.app === null && <SignIn note={here.note} failure={signOnFailure} onSignedIn={enterAfterForm} />}
     </>
   );
 }

@@ -1,4 +1,5 @@
 /** Handles pushed changes: updates the view, and shows a notification for new mail if enabled. */
+
 import { signal } from "@preact/signals";
 import type { App } from "./app.ts";
 import type { Connection } from "./jmap/connection.ts";
@@ -6,6 +7,7 @@ import { followChanges } from "./jmap/events.ts";
 import type { GetResponse, StateChange } from "./jmap/types.ts";
 import { settings } from "./mail/settings.ts";
 import { announceEmail, newestUnread } from "./offline/new-mail.ts";
+import { isTemporary } from "./session/lifetime.ts";
 import { t } from "./texts/index.ts";
 import { prefetchLazyChunk } from "./ui/lazy-loader.ts";
 
@@ -29,8 +31,10 @@ export function followPush(app: App, stop: AbortSignal): void {
     const email = await newestUnread(connection, inbox.id, announcedUntil);
     if (!email || email.receivedAt <= announcedUntil) return;
     announcedUntil = email.receivedAt;
+    // Browsers and operating systems store notifications.
+    const shown = isTemporary ? { ...email, from: null, subject: null } : email;
     // Mobile browsers allow notifications only through the service worker.
-    await announceEmail(await navigator.serviceWorker.ready, email, t("newMail"));
+    await announceEmail(await navigator.serviceWorker.ready, shown, t("newMail"));
   }
 
   /** A stream opens after each sign-in and password change, and the push subscription has ended with the old session. */
@@ -56,4 +60,11 @@ export function followPush(app: App, stop: AbortSignal): void {
   const take = (change: StateChange | null) => show(change).catch(() => {});
   addEventListener("online", () => take(null), { signal: stop });
   followChanges(connection.session.eventSourceUrl, take, stop);
+}
+
+/** Ends notifications without the server's help. The next sign-in subscribes again. */
+export async function endNotifications(): Promise<void> {
+  const worker = await navigator.serviceWorker.getRegistration();
+  for (const notification of (await worker?.getNotifications()) ?? []) notification.close();
+  await (await worker?.pushManager.getSubscription())?.unsubscribe();
 }

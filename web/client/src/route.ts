@@ -1,5 +1,7 @@
 /** Client-side routes such as `#/inbox/T12` and `#/shared/a7/inbox`, so that back, reload and bookmarks work. */
+
 import type { Id } from "./jmap/types.ts";
+import { searchOf, tokenOf } from "./session/search-tokens.ts";
 
 export interface Route {
   view: "mail" | "settings" | "filters" | "contacts";
@@ -38,7 +40,7 @@ export function routeOf(hash: string): Route {
   if (place === "settings" || place === "filters") return { ...START, view: place };
   if (place === "search") {
     const [search = "", threadId = null, emailId = null] = rest;
-    return { ...START, search, threadId, emailId };
+    return { ...START, search: searchOf(search), threadId, emailId };
   }
   const [threadId = null, emailId = null] = rest;
   return { ...START, mailbox: place || START.mailbox, threadId, emailId };
@@ -47,7 +49,7 @@ export function routeOf(hash: string): Route {
 export function hashOf(route: Route): string {
   if (route.view === "contacts" && route.contactId) return `#/contacts/${encodeURIComponent(route.contactId)}`;
   if (route.view !== "mail") return `#/${route.view}`;
-  const place = route.search ? ["search", route.search] : [route.mailbox];
+  const place = route.search ? ["search", route.search === STARRED ? STARRED : tokenOf(route.search)] : [route.mailbox];
   if (route.account) place.unshift("shared", route.account);
   const parts = [...place, route.threadId, route.threadId && route.emailId].filter((part) => part !== null);
   return `#/${parts.map((part) => encodeURIComponent(part)).join("/")}`;

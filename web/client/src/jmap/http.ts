@@ -112,13 +112,22 @@ async function attempt(url: string, init: RequestInit, timing: Timing): Promise<
   }
 }
 
+let endedSessions = 0;
+
+/** Makes the pending retries fail with {@link SignedOut}. They would otherwise run with the next user's cookie. */
+export function endRetries(): void {
+  endedSessions += 1;
+}
+
 /** Calls `ask` until it returns a non-null result. */
 export async function untilAnswered<T>(ask: () => Promise<T | null>, stop?: AbortSignal | null): Promise<T> {
+  const session = endedSessions;
   let delay = RETRY_DELAY_MS_MIN;
   let endWait: (() => void) | undefined;
   try {
     for (;;) {
       stop?.throwIfAborted();
+      if (session !== endedSessions) throw new SignedOut();
       const answer = await ask();
       if (answer !== null) return answer;
       stop?.throwIfAborted();

@@ -11,6 +11,7 @@
 
 import { takeSentNote } from "../offline/sent-entries.ts";
 import type { LastRequests } from "../offline/worker.ts";
+import { vault } from "../session/vault.ts";
 import { type Batch, type Connection, type Invocation, MethodError } from "./connection.ts";
 import { fetchOnce, SignedOut } from "./http.ts";
 import { apiRequest, postCalls } from "./post-calls.ts";
@@ -71,16 +72,20 @@ export class Outbox {
     // The lock is held until the outbox or the page is closed.
     void navigator.locks.request(key, () => new Promise((resolve) => life.signal.addEventListener("abort", resolve)));
     const entries: StoredEntry[] = [];
-    for (const other of Object.keys(localStorage).filter((name) => name.startsWith(prefix))) {
-      await navigator.locks.request(other, { ifAvailable: true }, (lock) => {
+    const plain = Object.keys(localStorage).filter((name) => name.startsWith(prefix));
+    for (const other of new Set([...plain, ...vault.names(prefix)])) {
+      await navigator.locks.request(other, { ifAvailable: true }, async (lock) => {
         if (!lock) return;
         // Read under the lock, because a starting browser opens several pages at once.
-        entries.push(...readStored<StoredEntry[]>(localStorage, other, []));
-        writeStored(localStorage, key, entries);
+        await vault.load(other);
+        await vault.migrate(other);
+        entries.push(...readStored<StoredEntry[]>(vault, other, []));
+        await vault.setItem(key, JSON.stringify(entries));
+        vault.removeItem(other);
         localStorage.removeItem(other);
       });
     }
-    return new Outbox(connection, localStorage, key, entries, life);
+    return new Outbox(connection, vault, key, entries, life);
   }
 
   get isEmpty(): boolean {
@@ -178,7 +183,7 @@ export class Outbox {
 
   private sendNext(): void {
     clearTimeout(this.timer);
-    if (this.isSending || this.entries.length === 0) return;
+    if (this.isSending || this.entries.length === 0 || this.life.signal.aborted) return;
     const next = this.entries.reduce((first, other) => (other.entry.notBefore < first.entry.notBefore ? other : first));
     const wait = next.entry.notBefore - Date.now();
     if (wait > 0) this.timer = setTimeout(() => this.sendNext(), wait);
@@ -191,7 +196,7 @@ export class Outbox {
     delete waiting.check;
     await check().catch(() => {});
     this.isSending = false;
-    if (!this.life.signal.aborted) this.sendNext();
+    this.sendNext();
   }
 
   /** True if a closed page sent the entry on unload, possibly too long ago for the server to deduplicate it. */

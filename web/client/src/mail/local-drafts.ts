@@ -1,16 +1,19 @@
 /**
- * One user's drafts in IndexedDB, for as long as the server lacks a part of them.
+ * One user's drafts in IndexedDB, encrypted, for as long as the server lacks a part of them.
  *
  * A page holds a Web Lock on each of its drafts until it closes or dies. The next page to start adopts them.
  */
+
 import { signal } from "@preact/signals";
 import type { Id } from "../jmap/types.ts";
+import type { Vault } from "../session/vault.ts";
 import type { StoredDraft } from "./composition.ts";
-import { readNotes, writeNote } from "./draft-notes.ts";
+import { isNotedStale, writeNote } from "./draft-notes.ts";
+import { openDraft, openFile, sealDraft, sealFile } from "./sealed-drafts.ts";
 
 const DATABASE = "mailrook-drafts";
 
-/** Keys start with the account's id and the draft's. Files are apart, so that an edit does not write them again. */
+/** Keys start with the owner and the draft's id. Files are apart, so that an edit does not write them again. */
 type Table = "drafts" | "files";
 const TABLES: Table[] = ["drafts", "files"];
 
@@ -31,59 +34,92 @@ let database: Promise<IDBDatabase> | null = null;
 export class LocalDrafts {
   /** True if the latest write has failed: storage is full, disabled or stalled. */
   readonly isFailing = signal(false);
+  private readonly accountId: Id;
+  /** First part of the keys: of the records that are written, and of those from version 0.3.0. */
+  private readonly owners: [string, string];
+  private filesWritten: Promise<unknown> = Promise.resolve();
 
-  constructor(private readonly accountId: Id) {}
+  constructor(private readonly vault: Vault) {
+    this.accountId = vault.accountId;
+    this.owners = [vault.cipher?.id ?? vault.accountId, vault.accountId];
+  }
 
   /** Stores a draft, or removes it with its files. Never rejects: the server can still save it. */
   async write(id: string, stored: StoredDraft | null): Promise<void> {
     try {
       if (stored) {
         await lock(id);
-        await transact("drafts", (table) => table.put(stored, [this.accountId, id]));
-      } else if (lockedIds.has(id)) await remove([this.accountId, id]);
+        await this.putDraft(stored);
+      } else if (lockedIds.has(id)) await this.remove(id);
       this.isFailing.value = false;
       writeNote(this.accountId, "stale", id, "");
     } catch {
       this.isFailing.value = true;
       // The previous record may hold a Send that was undone since. Unless it can be marked, it must go.
-      if (!writeNote(this.accountId, "stale", id, "1")) await remove([this.accountId, id]).catch(() => {});
+      if (!writeNote(this.accountId, "stale", id, "1")) await this.remove(id).catch(() => {});
     }
   }
 
   writeFile(id: string, uploadId: string, file: File): void {
-    transact("files", (table) => table.put(file, [this.accountId, id, uploadId])).catch(() => {});
+    const put = this.putFile(id, uploadId, file).catch(() => {});
+    this.filesWritten = Promise.all([this.filesWritten, put]);
   }
 
-  readFile(id: string, uploadId: string): Promise<File | undefined> {
-    return transact("files", (table) => table.get([this.accountId, id, uploadId])).catch(() => undefined);
+  async readFile(id: string, uploadId: string): Promise<File | undefined> {
+    const record = await this.get("files", id, uploadId).catch(() => undefined);
+    return record && openFile(this.vault, record).catch(() => undefined);
   }
 
   /** Includes the drafts of other pages. */
   async ids(): Promise<string[]> {
-    const keys = await transact("drafts", (table) => table.getAllKeys(startingWith([this.accountId]))).catch(() => []);
-    return (keys as [Id, string][]).map(([, id]) => id);
+    const keys = (await transact("drafts", (table) => table.getAllKeys()).catch(() => [])) as [string, string][];
+    return [...new Set(keys.flatMap(([owner, id]) => (this.owners.includes(owner) ? id : [])))];
   }
 
   /** Takes a draft over, unless its page is still open. */
-  adopt(id: string): Promise<StoredDraft | undefined> {
-    const read = () => transact("drafts", (table) => table.get([this.accountId, id]));
-    return lock(id)
-      .then(read)
-      .then((stored) =>
-        stored && readNotes(this.accountId, "stale").has(id) ? { ...stored, sending: null, isStale: true } : stored,
-      )
-      .catch(() => undefined);
+  async adopt(id: string): Promise<StoredDraft | undefined> {
+    try {
+      await lock(id);
+      const record = await this.get("drafts", id);
+      if (!record) return undefined;
+      const stored = await openDraft(this.vault, record);
+      if (stored === record && this.vault.cipher) await this.migrate(stored).catch(() => {});
+      return isNotedStale(this.accountId, id) ? { ...stored, sending: null, isStale: true } : stored;
+    } catch {
+      return undefined;
+    }
   }
 
-  async clear(): Promise<void> {
-    const removeNotes = (kind: "keys" | "stale") => {
-      for (const [id] of readNotes(this.accountId, kind)) writeNote(this.accountId, kind, id, "");
-    };
-    removeNotes("keys");
-    await remove([this.accountId]).then(
-      () => removeNotes("stale"),
-      () => {},
-    );
+  /** Encrypts a draft of version 0.3.0. The plain records go last. */
+  private async migrate(stored: StoredDraft): Promise<void> {
+    for (const upload of stored.uploads) {
+      const file = await this.readFile(stored.id, upload.id);
+      if (file) await this.putFile(stored.id, upload.id, file);
+    }
+    await this.putDraft(stored);
+    await remove([this.accountId, stored.id]);
+  }
+
+  private async get(name: Table, ...key: string[]) {
+    for (const owner of this.owners) {
+      const record = await transact(name, (table) => table.get([owner, ...key]));
+      if (record) return record;
+    }
+  }
+
+  private async putDraft(stored: StoredDraft): Promise<void> {
+    const record = await sealDraft(this.vault, stored);
+    await transact("drafts", (table) => table.put(record, [this.owners[0], stored.id]));
+  }
+
+  private async putFile(id: string, uploadId: string, file: File): Promise<void> {
+    const record = await sealFile(this.vault, file);
+    await transact("files", (table) => table.put(record, [this.owners[0], id, uploadId]));
+  }
+
+  private async remove(id: string): Promise<void> {
+    await this.filesWritten;
+    await Promise.all(this.owners.map((owner) => remove([owner, id])));
   }
 }
 

@@ -12,12 +12,28 @@ const AT_ONCE = 4;
 const IMAGES_MAX = 200;
 const BYTES_MAX = 30_000_000;
 
+/** Recent images, so that reopening a message reveals nothing new to its sender. The browser's cache is on disk. */
+const recent = new Map<string, Blob>();
+let recentBytes = 0;
+
+function remember(address: string, image: Blob): Blob {
+  if (recentBytes > BYTES_MAX) {
+    recent.clear();
+    recentBytes = 0;
+  }
+  recent.set(address, image);
+  recentBytes += address.length + image.size;
+  return image;
+}
+
 async function fetchImage(address: string, signal: AbortSignal): Promise<Blob | null> {
+  const known = recent.get(address);
+  if (known) return known;
   try {
     const image = await (
       await fetchAnswer(`/image?url=${encodeURIComponent(address)}`, { signal }, { isSlow: true })
     ).blob();
-    return RASTER.test(image.type) ? image : null;
+    return RASTER.test(image.type) ? remember(address, image) : null;
   } catch {
     return null;
   }

@@ -151,7 +151,9 @@ export function ListPane({ onMenu }: { onMenu: () => void }) {
   const title = search ? searchTitle : mailbox ? mailboxName(mailbox) : "";
   // A background tab shows only the first few characters of the title.
   const unread = app.store.mailboxByRole("inbox")?.unreadEmails;
-  useTabTitle(`${unread ? `(${formatCount(unread)}) ` : ""}${title}`);
+  // Titles go into the browser's history, so they name no search and none of the user's own folders.
+  const isStandard = search ? search === STARRED : mailbox?.role;
+  useTabTitle(`${unread ? `(${formatCount(unread)}) ` : ""}${isStandard ? title : ""}`.trim());
   return (
     <section class="list-pane" aria-label={title}>
       <div class="list-top">

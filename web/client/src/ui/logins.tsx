@@ -1,8 +1,11 @@
 /** The account's security settings: password, second factor, app passwords, signed-in browsers. */
+
 import { type Signal, useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import { renderSVG } from "uqr";
 import { RequestRefused } from "../jmap/http.ts";
+import { isTemporary } from "../session/lifetime.ts";
+import { signOut } from "../session/sign-out.ts";
 import { mediumDate, t } from "../texts/index.ts";
 import {
   type AppPassword,
@@ -70,7 +73,7 @@ function ConfirmAtProvider() {
     <>
       <p role="status">{t("confirmHint")}</p>
       <p class="buttons">
-        <button type="button" onClick={() => startSignOn(`${offer.url}?confirm`)}>
+        <button type="button" onClick={() => startSignOn(`${offer.url}?confirm${isTemporary ? "&temporary" : ""}`)}>
           {t("confirmWith", { name: offer.name })}
         </button>
       </p>
@@ -224,7 +227,6 @@ function AppPasswords({ login, onProofNeeded }: { login: LoginFacts; onProofNeed
 }
 
 function Sessions() {
-  const app = useApp();
   const { value, change } = useAuth<BrowserSession[]>("sessions", []);
   return (
     <Group title={t("sessions")}>
@@ -247,7 +249,7 @@ function Sessions() {
         ))}
       </ul>
       <p class="buttons">
-        <button type="button" onClick={() => void app.signOut()}>
+        <button type="button" onClick={() => signOut()}>
           {t("signOut")}
         </button>
         {value.length > 1 && (

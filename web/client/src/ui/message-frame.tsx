@@ -95,6 +95,9 @@ export function MessageFrame({ email, html, images, mayFold, onSanitized }: Mess
     observer.observe(body);
     signal.addEventListener("abort", () => observer.disconnect());
     page.addEventListener("load", measure, { capture: true, signal });
+    // Reading counts as input, for the idle timeout.
+    for (const type of ["pointerdown", "wheel"])
+      page.addEventListener(type, () => dispatchEvent(new Event("input")), { passive: true, signal });
     page.addEventListener("toggle", measure, { capture: true, signal });
     page.addEventListener("keydown", (event) => document.body.dispatchEvent(new KeyboardEvent("keydown", event)), {
       signal,

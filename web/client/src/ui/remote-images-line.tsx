@@ -5,16 +5,14 @@ import { imageSenders, setImageSender } from "../mail/image-senders.ts";
 import { loadRemoteImages } from "../mail/remote-images.ts";
 import type { RemoteImages } from "../mail/sanitized-html.ts";
 import { t } from "../texts/index.ts";
-import { useApp } from "./context.ts";
 import { IconButton } from "./icons.tsx";
 import { Group } from "./settings-group.tsx";
 
 /** Banner above a message with remote images. `sender` is absent if the address in From cannot be relied on. */
 export function RemoteImagesLine({ images, sender }: { images: RemoteImages; sender: string | undefined }) {
-  const { username } = useApp().connection.session;
   const isAsked = useSignal(false);
   const missing = useSignal(0);
-  const isAlways = sender !== undefined && imageSenders(username).includes(sender.toLowerCase());
+  const isAlways = sender !== undefined && imageSenders().includes(sender.toLowerCase());
   const isWanted = isAsked.value || isAlways;
   useEffect(() => {
     if (!isWanted) return;
@@ -42,7 +40,7 @@ export function RemoteImagesLine({ images, sender }: { images: RemoteImages; sen
         </button>
       )}
       {sender && (
-        <button type="button" onClick={() => setImageSender(username, sender, !isAlways)}>
+        <button type="button" onClick={() => setImageSender(sender, !isAlways)}>
           {t(isAlways ? "stopShowingImages" : "alwaysShowImages")}
         </button>
       )}
@@ -52,8 +50,7 @@ export function RemoteImagesLine({ images, sender }: { images: RemoteImages; sen
 
 /** The allowed senders, for the settings. */
 export function ImageSenders() {
-  const { username } = useApp().connection.session;
-  const senders = imageSenders(username).toSorted();
+  const senders = imageSenders().toSorted();
   if (senders.length === 0) return null;
   return (
     <Group title={t("imageSenders")}>
@@ -61,11 +58,7 @@ export function ImageSenders() {
         {senders.map((name) => (
           <li key={name}>
             <bdi>{name}</bdi>
-            <IconButton
-              icon="close"
-              label={t("removeItem", { name })}
-              onClick={() => setImageSender(username, name, false)}
-            />
+            <IconButton icon="close" label={t("removeItem", { name })} onClick={() => setImageSender(name, false)} />
           </li>
         ))}
       </ul>

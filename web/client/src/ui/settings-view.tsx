@@ -1,4 +1,5 @@
 /** Settings page: browser settings, account settings, and signed-in browsers. */
+
 import { useSignal } from "@preact/signals";
 import { Fragment } from "preact";
 import { useEffect } from "preact/hooks";
@@ -11,14 +12,17 @@ import { LANGUAGES, languageName } from "../texts/languages.ts";
 import { CompactSetting } from "./compact-setting.tsx";
 import { useApp } from "./context.ts";
 import { DisplayNameForm } from "./display-name-form.tsx";
+import { FormatsSetting } from "./formats.tsx";
 import { IconButton } from "./icons.tsx";
 import { IdentityForm } from "./identity-form.tsx";
 import { Logins } from "./logins.tsx";
 import { ImageSenders } from "./remote-images-line.tsx";
 import { Group } from "./settings-group.tsx";
+import { mayChangeLasting } from "./stay-signed-in.ts";
 import { WebPushSetting } from "./web-push-setting.tsx";
 
 function Appearance() {
+  const app = useApp();
   const { language, theme, isByThread } = settings.value;
   return (
     <Group title={t("appearance")}>
@@ -36,6 +40,7 @@ function Appearance() {
           ))}
         </select>
       </label>
+      <FormatsSetting />
       <label class="setting">
         <span>{t("theme")}</span>
         <select
@@ -49,6 +54,14 @@ function Appearance() {
       </label>
       <CompactSetting />
       <label class="setting">
+        <span>{t("shortcuts")}</span>
+        <input
+          type="checkbox"
+          checked={settings.value.hasShortcuts}
+          onChange={(event) => changeSettings({ hasShortcuts: event.currentTarget.checked })}
+        />
+      </label>
+      <label class="setting">
         <span>{t("conversations")}</span>
         <input
           type="checkbox"
@@ -61,7 +74,9 @@ function Appearance() {
         <input
           type="checkbox"
           checked={settings.value.keepsMail}
-          onChange={(event) => changeSettings({ keepsMail: event.currentTarget.checked })}
+          onChange={async ({ currentTarget: box }) =>
+            (await mayChangeLasting(app, box)) && changeSettings({ keepsMail: box.checked })
+          }
         />
       </label>
       <Notifications />

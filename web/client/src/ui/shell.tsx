@@ -1,5 +1,7 @@
 /** Main layout: folders, message list and reading pane. Small screens show one at a time. */
+
 import { useSignal } from "@preact/signals";
+import { signOut } from "../session/sign-out.ts";
 import { formatCount, t } from "../texts/index.ts";
 import { CommandMenu } from "./command-menu.tsx";
 import { useApp } from "./context.ts";
@@ -65,7 +67,7 @@ function Account() {
   const email = app.connection.session.username;
   const name = app.identities.value.find((own) => own.email.toLowerCase() === email.toLowerCase())?.name ?? null;
   return (
-    <CommandMenu class="quiet account" commands={[[t("signOut"), () => void app.signOut()]]}>
+    <CommandMenu class="quiet account" commands={[[t("signOut"), () => signOut()]]}>
       <Initials address={{ name, email }} />
       <span title={email}>
         <span class="visually-hidden">{t("signedInAs")} </span>

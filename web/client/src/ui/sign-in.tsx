@@ -1,7 +1,10 @@
 /** Sign-in form. Its fields have the names that browsers and password managers expect. */
+
 import { useSignal } from "@preact/signals";
 import icon from "../icon.svg";
 import { fetchReply } from "../jmap/http.ts";
+import { settings } from "../mail/settings.ts";
+import { finishSignOut } from "../session/sign-out.ts";
 import type { Texts } from "../texts/en.ts";
 import { t } from "../texts/index.ts";
 import { takeFocus } from "./focus.ts";
@@ -12,9 +15,10 @@ type Refusal = { type: "credentials" | "codeRequired" | "wait" | "homeElsewhere"
 /** The server delays responses to wrong passwords. */
 const ANSWER_TIMEOUT_MS = 60_000;
 
-async function signIn(form: FormData): Promise<Refusal | null> {
+async function signIn(form: FormData, staySignedIn: boolean): Promise<Refusal | null> {
+  await finishSignOut();
   const headers = { "Content-Type": "application/json" };
-  const body = JSON.stringify(Object.fromEntries(form));
+  const body = JSON.stringify({ ...Object.fromEntries(form), staySignedIn });
   const response = await fetchReply(
     "/auth/login",
     { method: "POST", headers, body },
@@ -27,16 +31,18 @@ async function signIn(form: FormData): Promise<Refusal | null> {
 }
 
 interface Props {
-  isReturn: boolean;
+  /** Text about the session that has ended. */
+  note: keyof Texts | undefined;
   /** Text for a failed single sign-on. */
   failure: keyof Texts | undefined;
   onSignedIn: () => void;
 }
 
-export function SignIn({ isReturn, failure, onSignedIn }: Props) {
+export function SignIn({ note, failure, onSignedIn }: Props) {
   const message = useSignal(failure ? t(failure) : "");
   const offer = useSignOnOffer();
   const needsCode = useSignal(false);
+  const stays = useSignal(settings.value.keepsMail || settings.value.hasWebPush);
   const isBusy = useSignal(false);
 
   async function submit(event: SubmitEvent) {
@@ -46,7 +52,7 @@ export function SignIn({ isReturn, failure, onSignedIn }: Props) {
     isBusy.value = true;
     message.value = "";
     try {
-      const refusal = await signIn(form);
+      const refusal = await signIn(form, stays.value);
       if (!refusal) return onSignedIn();
       if (refusal.type === "codeRequired") {
         needsCode.value = true;
@@ -66,7 +72,7 @@ export function SignIn({ isReturn, failure, onSignedIn }: Props) {
       <form onSubmit={submit}>
         <img src={icon} width="48" height="48" alt="" />
         <h1>Mailrook</h1>
-        {isReturn && <p>{t("signedOut")}</p>}
+        {note && <p>{t(note)}</p>}
         <label>
           {t("address")}
           <input name="username" type="email" autocomplete="username" required ref={takeFocus} dir="ltr" />
@@ -81,6 +87,14 @@ export function SignIn({ isReturn, failure, onSignedIn }: Props) {
             <input name="code" autocapitalize="none" autocomplete="one-time-code" required ref={takeFocus} dir="ltr" />
           </label>
         )}
+        <label class="stay">
+          <input
+            type="checkbox"
+            checked={stays.value}
+            onChange={(event) => (stays.value = event.currentTarget.checked)}
+          />
+          {t("staySignedIn")}
+        </label>
         <p class="form-message" role="alert">
           {message.value}
         </p>
@@ -90,7 +104,12 @@ export function SignIn({ isReturn, failure, onSignedIn }: Props) {
         {offer && (
           <>
             <p class="divider">{t("or")}</p>
-            <button type="button" onClick={() => startSignOn(offer.url)}>
+            <button
+              type="button"
+              onClick={() =>
+                finishSignOut().then(() => startSignOn(stays.value ? offer.url : `${offer.url}?temporary`))
+              }
+            >
               {t("signInWith", { name: offer.name })}
             </button>
           </>

@@ -1,9 +1,11 @@
 /** Setting for notifications while no tab is open. */
+
 import { signal, useSignal } from "@preact/signals";
 import { settings } from "../mail/settings.ts";
 import { canUseWebPush, turnOffWebPush, turnOnWebPush } from "../offline/web-push.ts";
 import { t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
+import { mayChangeLasting } from "./stay-signed-in.ts";
 
 /** True while a test message is awaited, which goes on if the user leaves the settings. */
 const isTesting = signal(false);
@@ -28,7 +30,7 @@ export function WebPushSetting() {
           checked={settings.value.hasWebPush || isTesting.value}
           aria-disabled={isTesting.value}
           onClick={(event) => isTesting.value && event.preventDefault()}
-          onChange={(event) => void change(event.currentTarget.checked)}
+          onChange={async ({ currentTarget: box }) => (await mayChangeLasting(app, box)) && change(box.checked)}
         />
       </label>
       <div role="status">

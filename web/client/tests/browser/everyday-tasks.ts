@@ -21,8 +21,14 @@ export interface Place {
   nextDownload: () => Promise<string>;
 }
 
-export async function fillSignIn(page: Page, address: string, { user, password }: Account): Promise<void> {
+export async function fillSignIn(
+  page: Page,
+  address: string,
+  { user, password }: Account,
+  stays = true,
+): Promise<void> {
   await page.goto(address);
+  await page.getByLabel("Stay signed in").setChecked(stays);
   await page.getByLabel("Email address").fill(user);
   await page.getByLabel("Password").fill(password);
 }

@@ -143,12 +143,13 @@ test("a reply that arrives in a selected conversation is not moved with it", asy
 test("signing out removes the senders whose images are always shown", async () => {
   const key = "mailrook.imageSenders.anna@example.org";
   await page.evaluate((key) => localStorage.setItem(key, '["ben@a.example"]'), key);
+  await page.reload();
   await button("Settings").click();
   await page.getByText("ben@a.example").waitFor();
   await page.locator(".account").click();
   await page.locator(".side").getByRole("button", { name: "Sign out" }).click();
   await page.getByLabel("Email address").waitFor();
-  assert.equal(await page.evaluate((key) => localStorage.getItem(key), key), null);
+  assert.doesNotMatch(await page.evaluate(() => Object.keys(localStorage).join()), /imageSenders/);
 });
 
 test("a folder is marked as read, and rows are dragged to a folder", async () => {

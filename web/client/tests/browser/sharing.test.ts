@@ -1,4 +1,5 @@
 /** Team mailboxes and shared folders, in Chromium against the real server. The tests build on each other. */
+
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import type { Server } from "node:http";
@@ -12,6 +13,7 @@ import { listenInFront } from "../server/front.ts";
 import { expectAccessible } from "./accessibility.ts";
 import { fillSignIn } from "./everyday-tasks.ts";
 import { expectSoon, type MailView, mailOf } from "./server-state.ts";
+import { storedTexts } from "./stored-texts.ts";
 
 const program = process.env.MAILROOK_BIN;
 const skip = !program && "MAILROOK_BIN names no program";
@@ -389,15 +391,7 @@ test("sharing: the offline cache holds no shared mail", { skip }, async () => {
   await annas.evaluate(() => localStorage.setItem("mailrook.settings", '{"keepsMail":true}'));
   await annas.reload();
   await annas.locator(".message-body").getByText("New catalogue").waitFor();
-  const stored = () =>
-    annas.evaluate(async () => {
-      const resultOf = <T>(request: IDBRequest<T>) =>
-        new Promise<T>((resolve) => (request.onsuccess = () => resolve(request.result)));
-      const database = await resultOf(indexedDB.open("mailrook"));
-      const snapshots = await resultOf(database.transaction("snapshots").objectStore("snapshots").getAll());
-      database.close();
-      return JSON.stringify([snapshots, { ...localStorage }, { ...sessionStorage }]);
-    });
+  const stored = async () => (await storedTexts(annas, true)).join();
   await expectSoon(async () => (await stored()).includes("Private"), true);
   assert.doesNotMatch(await stored(), /catalogue/i);
 });

@@ -1,4 +1,5 @@
 /** What people do every day, in Chromium. */
+
 import assert from "node:assert/strict";
 import { after, afterEach, before, beforeEach, test } from "node:test";
 import axe from "axe-core";
@@ -9,6 +10,7 @@ import { WebServer } from "../server/http.ts";
 import { JmapServer } from "../server/jmap.ts";
 import { allTricks, hostileHtml } from "./hostile-html.ts";
 import { typeSequence } from "./key-sequence.ts";
+import { storedTexts } from "./stored-texts.ts";
 
 /** Those that are read one by one; `hostile.test.ts` has many more. */
 const HOSTILE_MESSAGES = process.env.MAILROOK_LONG ? 25 : 8;
@@ -150,7 +152,9 @@ test("selected mail that was taken out of the trash elsewhere is not permanently
   call("Email/set", { update: { [rescued]: into("archive") } });
   await page.keyboard.press("#");
   await page.getByText("Permanently deleted").waitFor();
-  const waiting = await page.evaluate(() => Object.values(localStorage).find((value) => value.includes("destroy")));
+  const stored = async () => (await storedTexts(page)).find((value) => value.includes("destroy"));
+  await until(async () => (await stored()) !== undefined);
+  const waiting = await stored();
   assert.ok(waiting?.includes(`"${doomed}\\"`) && !waiting.includes(`"${rescued}\\"`), waiting);
   await page.keyboard.press("z");
 });
@@ -253,7 +257,7 @@ test("an invitation is answered once, though the page is closed at once and the 
   const sent = jmap.sent.length;
   server.storeMisses = Number.POSITIVE_INFINITY;
   await page.locator(".invitation").getByRole("button", { name: "Accept" }).click();
-  await page.waitForFunction(() => Object.values(localStorage).some((value) => value.includes("EmailSubmission")));
+  await until(async () => (await storedTexts(page)).some((value) => value.includes("EmailSubmission")));
   await page.getByText("Sending…").waitFor();
   await page.goto("about:blank");
   server.storeMisses = 2;

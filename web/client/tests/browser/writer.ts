@@ -7,7 +7,7 @@ import { FaultyLink } from "../server/faulty-link.ts";
 import { fillSignIn } from "./everyday-tasks.ts";
 
 /** Text is safe if it was typed this long before a crash. */
-const SAFE_AFTER_MS = 1_000;
+export const SAFE_AFTER_MS = 1_000;
 
 export type FiledEmail = Email & { role: string; text: string };
 
@@ -51,7 +51,7 @@ export class Writer {
     const writer = new Writer(await context.newPage(), await FaultyLink.to(address), team, { accountId });
     context.on("weberror", (error) => writer.errors.push(String(error.error())));
     context.on("dialog", (dialog) => void dialog.accept());
-    await fillSignIn(writer.page, writer.link.address, account);
+    await fillSignIn(writer.page, writer.link.address, account, false);
     await writer.page.keyboard.press("Enter");
     await writer.page.getByRole("list", { name: team }).waitFor();
     return writer;

@@ -1,5 +1,5 @@
 /** Starts Debian's Chromium for tests and benchmarks, or the binary that `CHROMIUM` names. */
-import { type Browser, chromium } from "playwright-core";
+import { type Browser, type BrowserContext, chromium } from "playwright-core";
 
 const QUIET = ["--disable-gpu", "--disable-quic", "--disable-background-networking", "--disable-component-update"];
 
@@ -15,4 +15,11 @@ export function launchFullChromium(...args: string[]): Promise<Browser> {
 /** Starts the headless shell, which has the same engine and needs half the CPU time. Long runs use the complete browser. */
 export function launchChromium(...args: string[]): Promise<Browser> {
   return process.env.MAILROOK_LONG ? launchFullChromium(...args) : launch("/usr/bin/chromium-headless-shell", args);
+}
+
+/** Starts the complete browser with a profile on disk. Only it keeps a history and session files. */
+export function launchWithProfile(profile: string): Promise<BrowserContext> {
+  const executablePath = process.env.CHROMIUM ?? "/usr/bin/chromium";
+  const viewport = { width: 1440, height: 900 };
+  return chromium.launchPersistentContext(profile, { executablePath, args: QUIET, locale: "en-GB", viewport });
 }

@@ -26,6 +26,8 @@ export function serveFile(response: ServerResponse, path: string, subfolder = ""
   else answer(response, 404);
 }
 
+const BROWSER = { isTemporary: false, idleSeconds: 0, idleTimeoutSeconds: 86_400, storageKey: btoa("k".repeat(32)) };
+
 async function signIn(request: IncomingMessage, response: ServerResponse): Promise<void> {
   const { password } = JSON.parse(String(await bodyOf(request)));
   if (password === "wrong") answer(response, 401, { type: "credentials" });
@@ -119,7 +121,7 @@ export class WebServer {
       const fixed = AUTH[`${request.method} ${pathname}`];
       return fixed ? answer(response, 200, fixed) : response.writeHead(204).end();
     }
-    if (pathname === "/jmap/session") return answer(response, 200, jmap.session(""));
+    if (pathname === "/jmap/session") return answer(response, 200, { ...jmap.session(""), mailrookBrowser: BROWSER });
     if (pathname === "/jmap/events") return sendEvents(jmap, request, response);
     // A page that closes may break off its request.
     const body = await bodyOf(request).catch(() => null);
