@@ -9,6 +9,8 @@ A test's tier is the reason of its `#[ignore]`: none, "needs --system" or "needs
 
 A test that cannot run on this machine panics with "[skip: REASON]". It is counted as skipped
 here. It fails in the default tier, and under plain `cargo test`.
+
+With MAILROOK_TEST_PASSED=FILE, tests that pass are recorded at once, and later runs omit them.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ import sys
 import tempfile
 import time
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -72,6 +74,7 @@ class Report:
     """Results of one suite, or of all."""
 
     passed: int = 0
+    passed_earlier: int = 0
     failed: dict[str, str] = field(default_factory=dict)
     skipped: dict[str, str] = field(default_factory=dict)
     seconds: dict[str, float] = field(default_factory=dict)
@@ -79,6 +82,7 @@ class Report:
 
     def add(self, other: Report) -> None:
         self.passed += other.passed
+        self.passed_earlier += other.passed_earlier
         self.failed |= other.failed
         self.skipped |= other.skipped
         self.seconds |= other.seconds
@@ -89,6 +93,24 @@ class Report:
         for label, reason in self.skipped.items():
             self.failed[label] = f'{reason}: mark the test #[ignore = "needs --system"]'
         self.skipped = {}
+
+
+class Progress:
+    """Passed tests of a tier, kept in a file if there is one."""
+
+    def __init__(self, path: str | None = None, tier: str = "default") -> None:
+        self.path, self.tier, self.earlier = path, tier, set()
+        if path:
+            Path(path).touch()
+            self.earlier = set(Path(path).read_text().splitlines())
+
+    def has(self, label: str) -> bool:
+        return f"{self.tier} {label}" in self.earlier
+
+    def add(self, label: str) -> None:
+        if self.path:
+            with Path(self.path).open("a") as file:
+                file.write(f"{self.tier} {label}\n")
 
 
 @dataclass
@@ -112,12 +134,23 @@ class RustSuite:
         starts_servers = self.source.startswith(("tests/tests/", "mailrook/tests/"))
         return sum(times.get(self.label(test), 20 if starts_servers else 1) for test in self.tests)
 
-    def run(self) -> Report:
-        tests, options = self.tests, self.options
+    def run(self, progress: Progress) -> Report:
+        tests = [test for test in self.tests if not progress.has(self.label(test))]
+        report = self.run_tests(tests, progress) if tests else Report()
+        report.passed_earlier = len(self.tests) - len(tests)
+        return report
+
+    def run_tests(self, tests: list[str], progress: Progress) -> Report:
+        def record(line: str) -> None:
+            # The last test waits for the exit status, so that resuming cannot hide a crash.
+            if (match := RESULT_LINE.match(line)) and match[2] == "ok" and match[1] in tests[:-1]:
+                progress.add(self.label(match[1]))
+
+        options = self.options
         command = [self.executable, "--test-threads=1", "--exact", "--include-ignored"]
         command += [*options, *tests]
         environment = {**os.environ, "CARGO_MANIFEST_DIR": str(self.folder)}
-        code, lines, errors = execute(command, self.folder, environment)
+        code, lines, errors = execute(command, self.folder, environment, record)
         text = "".join(line for _, line in lines)
         sections = FAILURE_HEADING.split(text.rpartition("\nfailures:\n")[0])
         failures = dict(zip(sections[1::2], sections[2::2], strict=True))
@@ -158,6 +191,8 @@ class RustSuite:
             last = started[-1] if started else tests[0]
             report.failed[self.label(f"{last}, or its suite")] = f"exit status {code}"
             report.output += text
+        elif tests[-1] not in failures:
+            progress.add(self.label(tests[-1]))
         if report.failed or "--nocapture" in options:
             report.output += errors
         if "--nocapture" in options:
@@ -180,7 +215,9 @@ class NodeSuite:
     def label(self, test: str) -> str:
         return f"{self.command}: {test}"
 
-    def run(self) -> Report:
+    def run(self, progress: Progress) -> Report:
+        if progress.has(self.command):
+            return Report(passed_earlier=1)
         code, lines, errors = execute(shlex.split(self.command), Path.cwd(), dict(os.environ))
         text = "".join(line for _, line in lines)
         counts = defaultdict(int, {name: int(count) for name, count in NODE_COUNT.findall(text)})
@@ -200,6 +237,8 @@ class NodeSuite:
         has_failed = code != 0 or not counts["pass"] or counts["fail"] or counts["cancelled"]
         if has_failed and not report.failed:
             report.failed[self.command] = f"exit status {code}"
+        if not report.failed and not report.skipped:
+            progress.add(self.command)
         return report
 
 
@@ -263,7 +302,10 @@ def read_lines(process: subprocess.Popen[bytes]) -> Iterator[bytes]:
 
 
 def execute(
-    command: list[str], folder: Path, environment: dict[str, str]
+    command: list[str],
+    folder: Path,
+    environment: dict[str, str],
+    on_line: Callable[[str], None] = lambda _: None,
 ) -> tuple[int, list[tuple[float, str]], str]:
     """Returns the exit status, each line of output with its time in seconds, and standard error."""
     begun = time.monotonic()
@@ -276,10 +318,11 @@ def execute(
             stdout=subprocess.PIPE,
             stderr=errors,
         ) as process:
-            lines = [
-                (time.monotonic() - begun, line.decode(errors="replace"))
-                for line in read_lines(process)
-            ]
+            lines = []
+            for raw in read_lines(process):
+                line = raw.decode(errors="replace")
+                lines.append((time.monotonic() - begun, line))
+                on_line(line)
         errors.seek(0)
         return process.returncode, lines, errors.read()
 
@@ -337,7 +380,9 @@ def rust_suites(
     return suites, elsewhere
 
 
-def run_all(suites: list[RustSuite | NodeSuite], times: dict[str, float]) -> Report:
+def run_all(
+    suites: list[RustSuite | NodeSuite], times: dict[str, float], progress: Progress
+) -> Report:
     """Starts heavy and long suites first, so that no core idles at the end."""
     waiting = sorted(suites, key=lambda s: (s.is_heavy, s.estimate(times)), reverse=True)
     running, total = {}, Report()
@@ -347,7 +392,7 @@ def run_all(suites: list[RustSuite | NodeSuite], times: dict[str, float]) -> Rep
             suite = next((s for s in waiting if has_room or not s.is_heavy), None)
             if suite and len(running) < JOBS:
                 waiting.remove(suite)
-                running[pool.submit(suite.run)] = suite
+                running[pool.submit(suite.run, progress)] = suite
                 continue
             for future in wait(running, return_when=FIRST_COMPLETED).done:
                 del running[future]
@@ -364,6 +409,8 @@ def print_summary(total: Report) -> None:
         print(f"skipped: {label}: {reason}")
     for label, why in sorted(total.failed.items()):
         print(f"FAILED: {label}\n    {why}")
+    if total.passed_earlier:
+        print(f"{total.passed_earlier} passed earlier and did not run (MAILROOK_TEST_PASSED)")
     print(f"{total.passed} passed, {len(total.failed)} failed, {len(total.skipped)} skipped")
 
 
@@ -384,13 +431,14 @@ def main() -> int:
         times = json.loads(options.times.read_text())
     except (OSError, ValueError):
         times = {}
-    total = run_all([*suites, *map(NodeSuite, options.node)], times)
+    progress = Progress(os.environ.get("MAILROOK_TEST_PASSED"), options.tier)
+    total = run_all([*suites, *map(NodeSuite, options.node)], times, progress)
     if options.tier == "default":
         total.fail_skipped()
     if options.tier != "long":
         options.times.write_text(json.dumps(times | total.seconds, indent=1, sort_keys=True))
     print_summary(total)
-    has_run = total.passed or options.arguments
+    has_run = total.passed or total.passed_earlier or options.arguments
     return 0 if has_run and not total.failed else 1
 
 

@@ -3,6 +3,7 @@
 import json
 import os
 import signal
+import tempfile
 import time
 import unittest
 from pathlib import Path
@@ -62,7 +63,8 @@ def counts(output: str) -> tuple[int, int]:
     )
     lines = [(0.0, line) for line in text.splitlines(keepends=True)]
     with patch.object(side_by_side, "execute", return_value=(101, lines, "")):
-        report = side_by_side.RustSuite("a.rs", Path.cwd(), "a", ["a::b"], []).run()
+        suite = side_by_side.RustSuite("a.rs", Path.cwd(), "a", ["a::b"], [])
+        report = suite.run(side_by_side.Progress())
     return len(report.failed), len(report.skipped)
 
 
@@ -114,6 +116,27 @@ class Tiers(unittest.TestCase):
     def test_unknown_reason_is_an_error(self):
         with self.assertRaisesRegex(SystemExit, "needs --sytem"):
             select({"a": "needs --sytem"}, "default")
+
+
+class Resuming(unittest.TestCase):
+    def test_only_tests_that_passed_in_the_same_tier_are_omitted(self):
+        passes = """for t; do echo "test $t ... ok"; done
+            echo "test result: ok. $# passed; 0 failed;"
+        """
+        with tempfile.TemporaryDirectory() as folder:
+            binary = Path(folder, "binary")
+            binary.touch(0o755)
+            suite = side_by_side.RustSuite("a.rs", Path(folder), str(binary), ["a", "b", "c"], [])
+            for tier, script, expected in [
+                ("long", "echo test a ... ok; echo test b ... FAILED; kill $$", (0, 0)),
+                ("long", passes + "exit 1", (1, 2)),
+                ("long", passes, (2, 1)),
+                ("long", passes, (3, 0)),
+                ("default", passes, (0, 3)),
+            ]:
+                binary.write_text(f"#!/bin/sh\nshift 3\n{script}\n")
+                report = suite.run(side_by_side.Progress(f"{folder}/passed", tier))
+                self.assertEqual((report.passed_earlier, report.passed), expected, script)
 
 
 if __name__ == "__main__":
