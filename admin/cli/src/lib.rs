@@ -86,6 +86,8 @@ use mailrook_config::{AdminSocketConfig, Config, ConfigError, DEFAULT_PATH};
 use mailrook_types::UnexpectedReply;
 use thiserror::Error;
 
+#[doc(hidden)]
+pub use apply::check_site_file;
 pub use backup::{BackupCommand, run_backup};
 pub use cluster::{ClusterCommand, NodeCommand, run_cluster, run_node};
 pub use doctor::troubles_text;

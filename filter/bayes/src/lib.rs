@@ -33,6 +33,8 @@ mod counts;
 mod dispatch;
 mod fisher;
 mod fitting;
+#[doc(hidden)]
+pub mod fuzzing;
 mod kept_mail;
 mod mailbox_role;
 mod model;

@@ -267,16 +267,16 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     postcard::from_bytes(bytes).map_err(|_| DecodeError::Invalid("row of the Bayes model"))
 }
 
-fn encode_root(root: &ModelRoot) -> Vec<u8> {
+pub(crate) fn encode_root(root: &ModelRoot) -> Vec<u8> {
     encode(&(root, &root.samples))
 }
 
-fn decode_root(bytes: &[u8]) -> Result<ModelRoot, DecodeError> {
+pub(crate) fn decode_root(bytes: &[u8]) -> Result<ModelRoot, DecodeError> {
     let (root, samples) = decode_with_trailer::<ModelRoot, _>(bytes)?;
     Ok(ModelRoot { samples, ..root })
 }
 
-fn encode_entry(entry: &JournalEntry) -> Vec<u8> {
+pub(crate) fn encode_entry(entry: &JournalEntry) -> Vec<u8> {
     encode(&(entry, &entry.samples))
 }
 

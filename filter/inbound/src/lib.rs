@@ -55,3 +55,18 @@ pub use reputation::{ReputationRecord, ReputationStore};
 pub use reputation_subject::ReputationSubject;
 pub use spam_score::SpamScore;
 pub use standing::{StandingSink, forget_reports, remove_sender_history};
+
+/// Entry points for `mailrook-fuzz`: the `Received` fields of a gateway.
+#[doc(hidden)]
+pub mod fuzzing {
+    use std::net::IpAddr;
+
+    use mailrook_net::IpNetwork;
+
+    use crate::original_client::OriginalClient;
+
+    /// Returns the address from which a gateway received a message.
+    pub fn original_client(message: &[u8], gateway: &[IpNetwork]) -> Option<IpAddr> {
+        OriginalClient::find(message, gateway).map(|client| client.address)
+    }
+}

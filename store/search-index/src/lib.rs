@@ -13,6 +13,8 @@ mod block_filter;
 mod checkpoint;
 mod erasure;
 mod extraction;
+#[doc(hidden)]
+pub mod fuzzing;
 mod host;
 mod indexer;
 mod lookup;

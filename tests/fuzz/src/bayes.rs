@@ -1,7 +1,7 @@
 //! Tokens of the Bayes filter: their number is bounded, they are the same every time, and their
-//! text parses to the same.
+//! text parses to the same. Rows of its models are read as they were written.
 
-use mailrook_bayes::{MessageTokens, limits};
+use mailrook_bayes::{MessageTokens, fuzzing::check_row, limits};
 
 use crate::Target;
 
@@ -34,6 +34,27 @@ pub(crate) const JUNK_TOKENS: Target = Target {
     ],
     len_max: 6_000,
     rounds: 10_000,
+};
+
+pub(crate) const SPAM_MODEL: Target = Target {
+    name: "spam_model",
+    run: check_row,
+    seeds: || {
+        // A journal entry with one token, as releases without samples write it.
+        let entry = b"\x07\x02\0\x01\x02\0\x01token".to_vec();
+        let mut with_samples = entry.clone();
+        with_samples.push(4);
+        for (id, label) in [(1_u8, 0_u8), (2, 0), (3, 0), (3, 1)] {
+            with_samples.extend([id; 16]);
+            with_samples.extend([1, label]);
+            with_samples.extend_from_slice(b"\0\x01\x05\x01token");
+        }
+        let root = vec![2; 12];
+        vec![entry, with_samples, root]
+    },
+    dictionary: &[b"\x01token", b"\xff\xff\xff\xff\x0f"],
+    len_max: 4_000,
+    rounds: 100_000,
 };
 
 const HTML: &[u8] = b"From: \"A\" <a@b.test>\r\nReply-To: c@d.test\r\nSubject: =?utf-8?q?Gr=C3=BC=C3=9Fe?=\r\n\

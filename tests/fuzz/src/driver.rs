@@ -1,8 +1,8 @@
 //! Runs a target on mutated inputs: without coverage, but the same seed produces the same inputs on
 //! every machine.
 //!
-//! It does not replace libFuzzer, which is guided by coverage (`libfuzzer/`). It needs no nightly
-//! compiler and only a few seconds, so that it can run with the tests.
+//! It does not replace libFuzzer, which is guided by coverage (`libfuzzer/`). It needs no separate
+//! build and only a few seconds, so that it can run with the tests.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 

@@ -7,7 +7,7 @@
 //!
 //! - `cargo test -p mailrook-fuzz` runs each for a short time on inputs that are the same everywhere;
 //!   `MAILROOK_FUZZ_ROUNDS` makes it longer, `MAILROOK_FUZZ_SEED` chooses others.
-//! - `libfuzzer/` has the same functions for `cargo fuzz`, which is guided by coverage.
+//! - `./mailrook-dev fuzz` runs them under libFuzzer, which is guided by coverage: see `libfuzzer/`.
 //!
 //! *Architecture Invariant:* this crate uses the public interfaces of the others alone; nothing depends on it.
 
@@ -17,6 +17,7 @@ mod config;
 mod dns;
 mod documents;
 pub mod driver;
+mod forwarded;
 mod hooks;
 mod imap;
 mod machines;
@@ -27,37 +28,21 @@ mod oauth;
 mod proxy;
 mod records;
 mod sasl;
+mod search;
+mod segments;
 mod sessions;
 mod sieve;
+mod site_file;
 mod smtp;
 mod smtp_client;
+mod stored_message;
 mod types;
 mod wire;
-
-pub use bayes::junk_tokens;
-pub use config::configuration;
-pub use dns::dns_texts;
-pub use documents::document;
-pub use hooks::filter_answers;
-pub use imap::{imap_framing, pop3_framing};
-pub use machines::{meta_commands, raw_commands, shard_commands};
-pub use mail_files::{maildir, mbox};
-pub use mailauth::mail_authentication;
-pub use mime::mime_message;
-pub use oauth::oauth_token;
-pub use proxy::proxy_header;
-pub use records::stored_records;
-pub use sasl::{sasl_exchange, sasl_token};
-pub use sessions::{imap_session, managesieve_session, pop3_session};
-pub use sieve::sieve_script;
-pub use smtp::smtp_session;
-pub use smtp_client::smtp_client;
-pub use types::{address, mailbox_name, uid_set};
 
 /// A fuzz target with its initial inputs.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
-    /// Name of the target's function.
+    /// Name by which the target is selected.
     pub name: &'static str,
     /// Runs the target on one input.
     pub run: fn(&[u8]),
@@ -72,7 +57,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 28] = [
+pub const TARGETS: [Target; 35] = [
     types::ADDRESS,
     types::MAILBOX_NAME,
     types::UID_SET,
@@ -101,4 +86,11 @@ pub const TARGETS: [Target; 28] = [
     proxy::PROXY_HEADER,
     config::CONFIGURATION,
     sieve::SIEVE_SCRIPT,
+    search::SEARCHED_TEXT,
+    segments::INDEX_SEGMENT,
+    stored_message::STORED_MESSAGE,
+    bayes::SPAM_MODEL,
+    forwarded::GATEWAY_RECEIVED,
+    forwarded::FORWARDED_FOR,
+    site_file::SITE_FILE,
 ];

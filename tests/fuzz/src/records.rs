@@ -9,14 +9,14 @@ use mailrook_store_api::{
     meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply, NewAccount},
     shard::{
         AccountAdminOperation, AccountCommand, AccountOperation, AnnotationUpdate, AppendBatch,
-        BodySource, MailboxChangeCursor, MailboxRef, MaildropLockAction, MaildropLockCommand,
-        MaildropLockHolder, NewMailbox, NewMessage, QuotaLimit, ShardAnswer, ShardCommand,
-        ShardQuery, ShardReply,
+        BodySource, JobEdit, JobSelection, MailboxChangeCursor, MailboxRef, MaildropLockAction,
+        MaildropLockCommand, MaildropLockHolder, NewMailbox, NewMessage, QueueCommand, QuotaLimit,
+        ShardAnswer, ShardCommand, ShardQuery, ShardReply,
     },
 };
 use mailrook_types::{
-    AccountId, Address, Domain, Flags, MailboxId, MailboxName, ModSeq, OperationId, StoreClientId,
-    SystemFlags, Timestamp, Uid, UidSet,
+    AccountId, Address, DeliveryJobId, Domain, Flags, MailboxId, MailboxName, ModSeq, OperationId,
+    QueuedMessageId, StoreClientId, SystemFlags, Timestamp, Uid, UidSet,
 };
 
 use crate::Target;
@@ -172,6 +172,27 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         ShardCommand::Tick.encode(),
         ShardCommand::SkipNumbers.encode(),
         ShardCommand::FreeBodies(Some(Timestamp(5))).encode(),
+        ShardCommand::RenewUidValidity {
+            account: AccountId(1),
+            mailbox: MailboxId(1),
+        }
+        .encode(),
+        ShardCommand::Queue(QueueCommand::Edit {
+            jobs: vec![JobSelection {
+                job: DeliveryJobId {
+                    message: QueuedMessageId(1),
+                    number: 0,
+                },
+                recipients: Some(vec![address.clone()]),
+            }],
+            edit: Box::new(JobEdit::Release),
+        })
+        .encode(),
+        ShardQuery::BodyRange {
+            hash: message.hash(),
+            range: 1..9,
+        }
+        .encode(),
         ShardQuery::Changes {
             account: AccountId(1),
             mailbox: MailboxId(1),

@@ -45,7 +45,8 @@ impl SiteFile {
             name,
             entries: Vec::new(),
         };
-        let problems = file.parse(&text, path.parent().unwrap_or(path));
+        let directory = path.parent().unwrap_or(path);
+        let problems = file.parse(&text, &|name| read_password(&directory.join(name)));
         file.refuse(problems)?;
         Ok(file)
     }
@@ -84,7 +85,11 @@ impl SiteFile {
         Err(CliError::Refused(lines.join("\n")))
     }
 
-    fn parse(&mut self, text: &str, directory: &Path) -> Vec<Problem> {
+    fn parse(
+        &mut self,
+        text: &str,
+        load_password: &dyn Fn(&str) -> Result<Secret, String>,
+    ) -> Vec<Problem> {
         let lines = Lines::new(text);
         let document = match DeTable::parse(text) {
             Ok(document) => document.into_inner(),
@@ -101,8 +106,7 @@ impl SiteFile {
                     "site" => read_quota(&mut table).map(Declaration::Site),
                     "domain" => read_domain(&mut table),
                     "account" => {
-                        password =
-                            table.get("password_file", |name| read_password(&directory.join(name)));
+                        password = table.get("password_file", load_password);
                         read_account(&mut table, password.is_some())
                     }
                     "alias" => read_alias(&mut table),
@@ -128,6 +132,20 @@ impl Entry {
         let found = self.keys.iter().find(|(name, _)| Some(*name) == key);
         found.and_then(|(_, line)| *line).unwrap_or(self.line)
     }
+}
+
+/// Entry point for `mailrook-fuzz`, which opens no password file. Returns the number of domains,
+/// accounts, aliases and rules, and the line of each problem.
+pub fn check_site_file(text: &str) -> (usize, Vec<usize>) {
+    let mut file = SiteFile {
+        name: String::new(),
+        entries: Vec::new(),
+    };
+    let problems = file.parse(text, &|name| Ok(Secret::new(name.to_owned())));
+    file.entries
+        .retain(|entry| !matches!(entry.declaration, Declaration::Site(_)));
+    let lines = problems.into_iter().map(|(line, _)| line);
+    (file.entries.len(), lines.collect())
 }
 
 fn read_text(path: &Path) -> io::Result<String> {

@@ -22,6 +22,7 @@ use mailrook_sasl::password_weakness;
 use serde::Serialize;
 use serde_json::json;
 
+pub use self::file::check_site_file;
 use self::file::{Entry, SiteFile};
 use crate::{CliError, Context, counted, point_in_time::parse_span, quota};
 

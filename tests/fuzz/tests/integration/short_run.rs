@@ -53,4 +53,5 @@ targets! {
     mbox maildir document
     managesieve_session proxy_header configuration dns_texts
     mail_authentication filter_answers junk_tokens sieve_script
+    searched_text index_segment stored_message spam_model gateway_received forwarded_for site_file
 }
