@@ -143,9 +143,9 @@ impl ClusterAdministration {
     }
 
     async fn begin_rotation(&self) -> Result<(), AdminError> {
-        let view = self.view().await?;
-        Feature::CaRotation.require(view.settings.feature_level)?;
-        match begin_ca_rotation(&*self.directory, self.node.cluster_id()).await {
+        let level = self.view().await?.settings.feature_level;
+        Feature::CaRotation.require(level)?;
+        match begin_ca_rotation(&*self.directory, self.node.cluster_id(), level).await {
             Err(StoreError::Unacceptable(why)) => Err(AdminError::Refused(why)),
             other => Ok(other?),
         }
