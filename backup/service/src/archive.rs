@@ -105,6 +105,14 @@ impl ArchiveState {
                 ))),
             };
         }
+        if matches!(result, Err(TaskError::Cloned(_) | TaskError::Superseded(_)))
+            && let Ok(mut guard) = RollbackGuard::open_unchecked(workers, replicas, job).await
+            && let Err(error) = Box::pin(self.recovery.skip(&mut guard, started)).await
+        {
+            result = result.map_err(|refusal| {
+                TaskError::RolledBack(format!("{refusal}. UIDs may still be reused: {error}"))
+            });
+        }
         self.is_diverged = result.as_ref().is_err_and(TaskError::is_rollback);
         self.problem = result.err().map(|problem| problem.to_string());
     }
@@ -123,12 +131,12 @@ impl ArchiveState {
         job: &BackupJob,
     ) -> Result<(), TaskError> {
         let begun = Timestamp::now();
-        let mut guard = RollbackGuard::open_unchecked(workers, replicas, job).await?;
-        self.follow_repository(&guard).await?;
         // A stalled move must not stop backups.
-        if let Err(error) = Box::pin(renew_moved(&mut guard)).await {
+        if let Err(error) = Box::pin(renew_moved(replicas)).await {
             warn!(%error, "cannot renew the UIDVALIDITY of moved accounts after a rollback; will retry");
         }
+        let mut guard = RollbackGuard::open_unchecked(workers, replicas, job).await?;
+        self.follow_repository(&guard).await?;
         guard.check_stage()?;
         Box::pin(self.recovery.answer_claim(&mut guard)).await?;
         if let RollbackStage::Resumed(time_ms) = guard.record.stage

@@ -27,6 +27,9 @@ pub struct RollbackRecord {
     pub since_ms: i64,
     /// Groups that have skipped their numbers.
     pub skipped: BTreeSet<u32>,
+    /// True once all groups have skipped, and the accounts that moved meanwhile were checked.
+    #[serde(default)]
+    pub is_skip_complete: bool,
     /// Mailboxes that still need a new UIDVALIDITY, because their account was being moved.
     pub unrenewed: Mailboxes,
 }
@@ -52,8 +55,15 @@ impl RollbackRecord {
         directory: &dyn AccountDirectory,
         repository: &str,
     ) -> Result<RollbackRecord, ServiceError> {
-        let mut records = RECORDS.get(directory).await?.unwrap_or_default();
+        let mut records = RollbackRecord::read_all(directory).await?;
         Ok(records.remove(repository).unwrap_or_default())
+    }
+
+    /// Reads all records, by repository id.
+    pub async fn read_all(
+        directory: &dyn AccountDirectory,
+    ) -> Result<BTreeMap<String, RollbackRecord>, ServiceError> {
+        Ok(RECORDS.get(directory).await?.unwrap_or_default())
     }
 
     /// Replaces this record with `next`.

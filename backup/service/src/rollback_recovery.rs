@@ -3,11 +3,14 @@
 //! Numbers are skipped at once, which harms nobody. But a rolled-back cluster looks like a clone of
 //! one that still runs, so it starts its timeline only if its [`Claim`] meets no objection.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 use futures::future::join_all;
 use mailrook_backup::{BackupWriter, Claim, SkipCounts, recovery_count};
-use mailrook_store_api::Mailstore;
+use mailrook_store_api::{DirectoryCalls, Mailstore, meta::meta_list};
 use mailrook_types::{Feature, FeatureDisabled, ShardId, Timestamp};
 use tracing::warn;
 
@@ -17,7 +20,7 @@ use crate::{
     replicas::{BackedUpGroup, Replicas},
     rollback_guard::RollbackGuard,
     rollback_record::{RollbackRecord, RollbackStage},
-    rollback_step::{RollbackStep, StepReport},
+    rollback_step::{Mailboxes, RollbackStep, StepReport},
 };
 
 /// Time for which a claim must stand: over two archiving rounds of the original.
@@ -70,23 +73,39 @@ impl RollbackRecovery {
     ) -> Result<(), TaskError> {
         let end_ms = guard.with_writer(BackupWriter::history_end_ms).await?;
         let is_uncontested = self.claim(guard, end_ms).await?;
-        let is_enabled =
-            Mailstore::has_feature(&guard.replicas.directory, Feature::Rollbacks).await;
-        if !is_enabled.map_err(ServiceError::from)? {
-            return Err(TaskError::RolledBack(
-                FeatureDisabled(Feature::Rollbacks).to_string(),
-            ));
-        }
-        // The clock of a VM that is reverted with its memory can be behind the abandoned history.
-        let since_ms = end_ms.min(self.archived_ms.map_or(started.0, |(_, last_ms)| last_ms));
-        let groups = guard.replicas.groups().await?;
-        choose_skips(guard, &groups, since_ms).await?;
-        skip_numbers(guard, &groups).await?;
+        self.skip(guard, started).await?;
         if !is_uncontested {
             let text = "backups resume within a minute, unless the original is still running";
             return Err(TaskError::RolledBack(text.to_owned()));
         }
+        let groups = guard.replicas.groups().await?;
         start_timeline(guard, &groups, end_ms).await
+    }
+
+    /// Skips the numbers that the repository's history may have used. A cluster that is refused the
+    /// repository needs this too, because it may be the copy that is kept.
+    pub async fn skip(
+        &self,
+        guard: &mut RollbackGuard<'_>,
+        started: Timestamp,
+    ) -> Result<(), TaskError> {
+        let replicas = guard.replicas;
+        let end_ms = guard.with_writer(BackupWriter::history_end_ms).await?;
+        // The clock of a VM that is reverted with its memory can be behind the abandoned history.
+        let since_ms = end_ms.min(self.archived_ms.map_or(started.0, |(_, last_ms)| last_ms));
+        let groups = replicas.groups().await?;
+        if has_feature(replicas, Feature::Rollbacks).await? {
+            choose_skips(guard, &groups, since_ms).await?;
+            return skip_numbers(guard, &groups).await;
+        }
+        // A leader of an earlier release knows no steps.
+        if let Err(error) = skip_without_renewal(guard, &groups, since_ms).await {
+            warn!(%error, "cannot skip UIDs after a rollback; will retry");
+        }
+        Err(TaskError::RolledBack(format!(
+            "{}. Without that, have mail clients discard their caches, which can hide new mail",
+            FeatureDisabled(Feature::Rollbacks)
+        )))
     }
 
     /// Claims the repository. Returns true once the claim has stood for long enough.
@@ -167,8 +186,35 @@ async fn choose_skips(
         record.skips = reserved;
         record.since_ms = since_ms;
         record.skipped.clear();
+        record.is_skip_complete = false;
     };
     guard.update_record(choose).await
+}
+
+async fn has_feature(replicas: &Replicas, feature: Feature) -> Result<bool, ServiceError> {
+    Ok(Mailstore::has_feature(&replicas.directory, feature).await?)
+}
+
+/// Skips UIDs below [`Feature::Rollbacks`], so that no more are reused. No group is recorded as
+/// done, so UIDVALIDITY is still renewed after an upgrade.
+async fn skip_without_renewal(
+    guard: &mut RollbackGuard<'_>,
+    groups: &[BackedUpGroup],
+    since_ms: i64,
+) -> Result<(), TaskError> {
+    let replicas = guard.replicas;
+    if !has_feature(replicas, Feature::Recovery).await? {
+        return Ok(());
+    }
+    choose_skips(guard, groups, since_ms).await?;
+    let (skips, since_ms) = (guard.record.skips, i64::MAX);
+    for group in groups {
+        let own = run_step(replicas, group, RollbackStep::CountSkips).await?;
+        if group.shard != ShardId::META && own.skips < skips {
+            run_step(replicas, group, RollbackStep::Skip { skips, since_ms }).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Skips the numbers of each group that has not done so.
@@ -176,6 +222,9 @@ async fn skip_numbers(
     guard: &mut RollbackGuard<'_>,
     groups: &[BackedUpGroup],
 ) -> Result<(), TaskError> {
+    if guard.record.is_skip_complete {
+        return Ok(());
+    }
     let RollbackRecord {
         skips,
         since_ms,
@@ -207,25 +256,61 @@ async fn skip_numbers(
             record.unrenewed = unrenewed;
         })
         .await?;
-    results.into_iter().try_for_each(|result| result.map(drop))
+    results
+        .into_iter()
+        .try_for_each(|result| result.map(drop))?;
+    let moved = find_moved(guard.replicas, groups, since_ms).await?;
+    let complete = move |record: &mut RollbackRecord| {
+        record.unrenewed.extend(moved);
+        record.is_skip_complete = true;
+    };
+    guard.update_record(complete).await
 }
 
-/// Renews the mailboxes that were being moved during the skip, wherever they are now served.
-pub async fn renew_moved(guard: &mut RollbackGuard<'_>) -> Result<(), TaskError> {
-    if guard.record.unrenewed.is_empty() {
-        return Ok(());
+/// Lists the mailboxes of moved accounts that may have reused UIDs. Neither shard has seen them if
+/// the target skipped before the move, and the source after it.
+async fn find_moved(
+    replicas: &Replicas,
+    groups: &[BackedUpGroup],
+    since_ms: i64,
+) -> Result<Mailboxes, TaskError> {
+    let moves = replicas.directory.list(meta_list::account_moves(false));
+    let mut moves = moves.all().await.map_err(ServiceError::from)?;
+    moves.retain(|moved| moved.state_changed_at.0 > since_ms);
+    let accounts = BTreeSet::from_iter(moves.iter().map(|moved| moved.account));
+    let mut found = Mailboxes::new();
+    for group in groups {
+        if moves.iter().any(|moved| moved.to == group.shard) {
+            let accounts = accounts.clone();
+            let step = RollbackStep::Find { accounts, since_ms };
+            found.extend(run_step(replicas, group, step).await?.unrenewed);
+        }
     }
-    let groups = guard.replicas.groups().await?;
-    for group in &groups {
-        if group.shard == ShardId::META {
+    Ok(found)
+}
+
+/// Renews the mailboxes that were being moved during a skip, wherever they are now served, and even
+/// if backups have since changed to another repository.
+pub async fn renew_moved(replicas: &Replicas) -> Result<(), TaskError> {
+    let directory = &replicas.directory;
+    for (repository, mut record) in RollbackRecord::read_all(directory).await? {
+        if record.unrenewed.is_empty() {
             continue;
         }
-        let step = RollbackStep::Renew(guard.record.unrenewed.clone());
-        let rest = run_step(guard.replicas, group, step).await?.unrenewed;
-        if rest != guard.record.unrenewed {
-            guard
-                .update_record(move |record| record.unrenewed = rest)
-                .await?;
+        for group in replicas.groups().await? {
+            if group.shard == ShardId::META {
+                continue;
+            }
+            let step = RollbackStep::Renew(record.unrenewed.clone());
+            let unrenewed = run_step(replicas, &group, step).await?.unrenewed;
+            if unrenewed != record.unrenewed {
+                let next = RollbackRecord {
+                    unrenewed,
+                    ..record.clone()
+                };
+                record.replace(directory, &repository, &next).await?;
+                record = next;
+            }
         }
     }
     Ok(())

@@ -42,6 +42,11 @@ pub enum RollbackStep {
     Renew(Mailboxes),
     /// Starts a timeline above this one.
     LeaveTimeline(u64),
+    /// Reports the mailboxes of `accounts` that have assigned UIDs after `since_ms` as unrenewed.
+    Find {
+        accounts: BTreeSet<AccountId>,
+        since_ms: i64,
+    },
 }
 
 impl RollbackStep {
@@ -70,10 +75,13 @@ impl RollbackStep {
                     let skip = ShardCommand::SkipNumbers.encode();
                     group.propose(skip.into()).await?;
                 }
-                let find = move |view: &dyn ReadView| mailboxes_with_uids_since(view, since_ms);
-                let mailboxes = read_state(node, shard, Box::new(find)).await?;
+                let mailboxes = find_mailboxes(node, shard, since_ms).await?;
                 info!(%shard, mailboxes = mailboxes.len(), "skipped UIDs after a rollback; renewing UIDVALIDITY where needed");
-                unrenewed = renew(node, shard, Mailboxes::from_iter(mailboxes)).await?;
+                unrenewed = renew(node, shard, mailboxes).await?;
+            }
+            RollbackStep::Find { accounts, since_ms } => {
+                unrenewed = find_mailboxes(node, shard, since_ms).await?;
+                unrenewed.retain(|(account, _)| accounts.contains(account));
             }
             RollbackStep::Renew(mailboxes) => unrenewed = renew(node, shard, mailboxes).await?,
             RollbackStep::LeaveTimeline(abandoned) => {
@@ -91,6 +99,17 @@ impl RollbackStep {
             unrenewed,
         })
     }
+}
+
+/// Lists the shard's mailboxes that have assigned UIDs after `since_ms`.
+async fn find_mailboxes(
+    node: &Arc<Node>,
+    shard: ShardId,
+    since_ms: i64,
+) -> Result<Mailboxes, TaskError> {
+    let find = move |view: &dyn ReadView| mailboxes_with_uids_since(view, since_ms);
+    let found = read_state(node, shard, Box::new(find)).await?;
+    Ok(Mailboxes::from_iter(found))
 }
 
 /// Renews the UIDVALIDITY of the mailboxes that the shard serves, and returns the others.
