@@ -106,7 +106,7 @@ fn build_with_npm(client: &Path, copy: &Path) -> io::Result<PathBuf> {
         }
     };
     let sources = SOURCES.map(|name| client.join(name));
-    run("cp", Command::new("cp").arg("-R").args(sources).arg("."))?;
+    run("cp", Command::new("cp").arg("-RL").args(sources).arg("."))?;
     let install = ["ci", "--omit=dev", "--no-audit", "--no-fund"];
     run("npm ci", Command::new("npm").args(install))?;
     run("node build.mjs", Command::new("node").arg("build.mjs"))?;

@@ -6,11 +6,21 @@
 // A NAME that ends in `.test.ts` selects a file, also after `--test`.
 import { spawnSync } from "node:child_process";
 import { createHash } from "node:crypto";
-import { copyFileSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import {
+  copyFileSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
 import { basename, extname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { brotliCompressSync, constants } from "node:zlib";
 import { build } from "esbuild";
+import { Marked } from "marked";
 
 const home = fileURLToPath(new URL(".", import.meta.url));
 /** The built client; `../../mailrook-dev` has it in its cache. */
@@ -196,6 +206,26 @@ const consolePolicy = (page) =>
     "trusted-types 'none'",
   ].join("; ");
 
+/** The manual's pages that the server's advice names. Each is a symbolic link, named after its path below `docs`. */
+const manualPages = () =>
+  readdirSync(source("console/manual")).filter((name) => existsSync(source(`console/manual/${name}`)));
+
+/** Renders a page of the manual. Links and pictures become text, since the rest of the manual is not served. */
+function manualPage(name) {
+  const renderer = {
+    link({ href, tokens }) {
+      return /^https:/.test(href) ? false : this.parser.parseInline(tokens);
+    },
+    image({ tokens }) {
+      return this.parser.parseInline(tokens);
+    },
+  };
+  const text = new Marked({ renderer }).parse(readFileSync(source(`console/manual/${name}`), "utf8"));
+  return readFileSync(source("console/manual.html"), "utf8").replace("<!-- TEXT -->", () => text);
+}
+
+const manualPolicy = (page) => `default-src 'none'; style-src ${inlineSource(page, "style")}; frame-ancestors 'none'`;
+
 /** Builds the admin console as one file, so that it loads whole from any node, also during an upgrade. */
 async function buildConsole(folder) {
   const { outputFiles } = await build({
@@ -203,6 +233,7 @@ async function buildConsole(folder) {
     entryPoints: [source("console/main.tsx")],
     outdir: folder,
     format: "iife",
+    define: { MANUAL_PAGES: JSON.stringify(manualPages()) },
     loader: { ".svg": "dataurl" },
     minify: true,
     write: false,
@@ -214,7 +245,8 @@ async function buildConsole(folder) {
   rmSync(folder, { recursive: true, force: true });
   mkdirSync(folder, { recursive: true });
   writeFileSync(join(folder, "index.html"), page);
-  finish(folder, () => consolePolicy(page));
+  for (const name of manualPages()) writeFileSync(join(folder, `${name}.html`), manualPage(name));
+  finish(folder, (name, content) => (name === "index.html" ? consolePolicy(content) : manualPolicy(content)));
 }
 
 const MEDIA_TYPES = {

@@ -73,6 +73,9 @@ pub struct AccountInfo {
     /// Only in replies to `account-show`, and in lists with usage.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub domain_suspended: bool,
+    /// True for a team mailbox. Only in replies to `account-show`, and in lists with usage.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub team: bool,
     /// The account's own storage limit; `None` if it is unlimited or follows a default.
     pub quota_bytes: Option<u64>,
     /// The account's own message limit; `None` if it is unlimited or follows a default.

@@ -30,6 +30,7 @@ impl RequestHandler {
             groups: sorted(aliases.groups),
             disabled_by: self.disabled_by(record).await?,
             domain_suspended: is_suspended(&*self.directory, &record.address.domain).await?,
+            team: self.is_team_mailbox(record).await?,
             ..named_account_info(record, name.as_ref().map(|of| &of.name))
         })
     }

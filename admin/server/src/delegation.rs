@@ -8,8 +8,9 @@ use mailrook_store_api::{
     DirectoryCalls, SHARING_OWNERS_MAX,
     delegation::{SendAs, Share, acl_group_key, address_of, grant_key},
     meta::{
-        MetaCommand, MetaRefusal, NewAccount, POLICY_CHANGES_MAX, PolicyChange, PolicyKey,
-        PolicyKind, PolicyRecord, PolicySelection, PolicySubject, SENDERS_MAX, meta_list,
+        AccountRecord, MetaCommand, MetaRefusal, NewAccount, POLICY_CHANGES_MAX, PolicyChange,
+        PolicyKey, PolicyKind, PolicyRecord, PolicySelection, PolicySubject, SENDERS_MAX,
+        meta_list,
     },
     policies::{self, Stored},
     shard::AclGrantee,
@@ -248,6 +249,23 @@ impl RequestHandler {
             account_created: present.is_none(),
             ..granted
         })
+    }
+
+    /// True if an account is disabled and has no password, and others may both open it and send as it.
+    pub(crate) async fn is_team_mailbox(&self, record: &AccountRecord) -> Result<bool, AdminError> {
+        if record.enabled || !record.credentials.is_empty() {
+            return Ok(false);
+        }
+        for kind in [PolicyKind::ACCOUNT_SHARE, PolicyKind::SEND_AS] {
+            let grants = PolicySelection::Owned(kind, PolicySubject::Account(record.id));
+            if policies::records(&*self.directory, grants)
+                .await?
+                .is_empty()
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Atomically grants access to the mailboxes of `owner`, send-as permission, or both.

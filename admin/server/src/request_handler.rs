@@ -806,6 +806,7 @@ pub(super) fn account_info(record: &AccountRecord) -> AccountInfo {
         enabled: record.enabled,
         disabled_by: None,
         domain_suspended: false,
+        team: false,
         quota_bytes: finite(record.quota_storage_bytes),
         quota_messages: finite(record.quota_messages),
         effective_quota: None,

@@ -2,7 +2,7 @@
  * The user's commands on mail. Loaded emails change at once, with undo; the rest of a whole list follows in a job.
  * A command without `emails` applies to the selection, or else to the open conversation.
  */
-import { BURST_MS, UndoBurst } from "./undo-burst.ts";
+
 import { batch } from "@preact/signals";
 import type { App } from "./app.ts";
 import type { EmptiedFolder } from "./bulk-jobs.ts";
@@ -16,6 +16,7 @@ import type { BulkTargets } from "./selection.ts";
 import { formatCount, t } from "./texts/index.ts";
 import { isNarrow } from "./ui/layout.ts";
 import { lazyChunk, requireLazyChunk } from "./ui/lazy-loader.ts";
+import { BURST_MS, UndoBurst } from "./undo-burst.ts";
 
 /** Duration of the undo window. */
 export const UNDO_MS = 10_000;
@@ -34,8 +35,8 @@ export class Commands {
   private readonly burst: UndoBurst;
 
   constructor(private readonly app: App) {
-this.burst = new UndoBurst(app);
-}
+    this.burst = new UndoBurst(app);
+  }
 
   /** False if the owner of a shared account does not allow it. */
   may(need: Need, emails?: EmailSummary[], shown = this.app.shown): boolean {
@@ -238,8 +239,8 @@ this.burst = new UndoBurst(app);
     const undo = () =>
       batch(() => {
         store.change(inverse);
-if (moves) this.returnMoved(origin);
-else app.go(origin);
+        if (moves) this.returnMoved(origin);
+        else app.go(origin);
       });
     batch(() => {
       const next = bulk ? "" : moves ? this.nextAfter([...changes.keys()]) : null;
@@ -268,7 +269,7 @@ else app.go(origin);
       // The store rolls the change back once the outbox has notified it.
       queueMicrotask(() => this.returnMoved(origin));
     };
-this.burst.offer(t("deletedForever"), undo, true);
+    this.burst.offer(t("deletedForever"), undo, true);
   }
 
   /** This may be too large to undo, so the user confirms first. */

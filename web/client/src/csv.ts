@@ -8,9 +8,14 @@ import Papa from "papaparse";
 const FORMULA_START = /(^|[;\t\r\n])(?=[ "']*[=+\-@])/g;
 const GUARDED_START = /(^|[;\t\r\n])'(?=[ "']*[=+\-@])/g;
 
+/** Digits alone call no function, and an address book would import the guard as part of the number. */
+const PHONE_NUMBER = /^\+\d[\d ()./-]*$/;
+
 export function csvFile(rows: (string | number | null | undefined)[][]): string {
   const cells = rows.map((row) =>
-    row.map((cell) => (typeof cell === "string" ? cell.replace(FORMULA_START, "$1'") : cell)),
+    row.map((cell) =>
+      typeof cell === "string" && !PHONE_NUMBER.test(cell) ? cell.replace(FORMULA_START, "$1'") : cell,
+    ),
   );
   // Without the byte order mark, Excel reads UTF-8 as Windows-1252.
   return `\ufeff${Papa.unparse(cells)}\r\n`;

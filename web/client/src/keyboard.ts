@@ -1,5 +1,8 @@
 /** Keyboard shortcuts, matching Gmail's where it has them. */
+
 import type { App } from "./app.ts";
+import { settings } from "./mail/settings.ts";
+import { isModified, shortcutKey } from "./shortcut-key.ts";
 import type { Texts } from "./texts/en.ts";
 import { startWriting, writeFrom } from "./ui/drafts.ts";
 
@@ -105,17 +108,19 @@ function scrollConversation(event: KeyboardEvent): boolean {
 export function listenForKeys(app: App, signal: AbortSignal): void {
   let before = { key: "", at: 0 };
   const follow = (event: KeyboardEvent) => {
-    if (event.ctrlKey || event.metaKey || event.altKey || isTyping(event.target)) return;
+    if (isModified(event) || isTyping(event.target)) return;
     if (document.querySelector(".form-dialog")) return;
     if (event.key === "Escape" && app.isHelpOpen.peek()) {
       app.isHelpOpen.value = false;
       return;
     }
     if (scrollConversation(event)) return;
+    if (!settings.peek().hasShortcuts && event.key !== "Escape") return;
+    const pressed = shortcutKey(event);
     const first = Date.now() < before.at + PAIR_MS ? before.key : "";
-    before = { key: event.key, at: Date.now() };
-    const place = first === "g" ? PLACES[event.key] : undefined;
-    const key = ALIASES[event.key] ?? event.key;
+    before = { key: pressed, at: Date.now() };
+    const place = first === "g" ? PLACES[pressed] : undefined;
+    const key = ALIASES[pressed] ?? pressed;
     if (event.repeat && !REPEATED.includes(key)) return;
     if (app.route.peek().view === "contacts" && !place && !FOR_CONTACTS.includes(key)) return;
     const shortcut = SHORTCUTS.find((known) => known.keys === (first === "*" ? `* ${key}` : key));

@@ -13,7 +13,7 @@ use mailrook_smtp_server::Journal;
 use mailrook_store_api::{
     disablement::{DisabledBy, Disablement},
     domain_controls::{domain_limits, is_suspended},
-    meta::{AccountRecord, PolicyKind, PolicySelection, PolicySubject},
+    meta::{AccountRecord, PolicySubject},
     policies,
     quota::{QuotaDefaults, UNLIMITED},
 };
@@ -65,15 +65,16 @@ impl ScopedHandler<'_> {
     }
 
     /// Refuses new access to an account that the site has disabled, unless it is a team mailbox.
+    /// A site-wide role is exempt, because it may enable the account.
     pub(super) async fn check_site_disable(&self, request: &AdminRequest) -> CheckResult {
-        let Some(address) = opened_account(request) else {
+        let Some(address) = opened_account(request).filter(|_| !self.scope.is_site()) else {
             return Ok(());
         };
         let directory = &*self.handler.directory;
         let canonical = directory.canonical_address(address).await?;
         if let Some(record) = directory.account_by_address(&canonical).await?
             && self.is_disabled_by_site(&record).await?
-            && !self.is_team_mailbox(&record).await?
+            && !self.handler.is_team_mailbox(&record).await?
         {
             let action = format!("changing access to the disabled account {address}");
             return Err(denial(Permission::Site, &action));
@@ -164,18 +165,6 @@ impl ScopedHandler<'_> {
         }
         let state = handler.disablement(record).await?;
         Ok(state.unwrap_or(Disablement::UNRECORDED).by == DisabledBy::Site)
-    }
-
-    /// True if a disabled account has no password, and others may both open it and send as it.
-    async fn is_team_mailbox(&self, record: &AccountRecord) -> Result<bool, AdminError> {
-        let directory = &*self.handler.directory;
-        for kind in [PolicyKind::ACCOUNT_SHARE, PolicyKind::SEND_AS] {
-            let grants = PolicySelection::Owned(kind, PolicySubject::Account(record.id));
-            if policies::records(directory, grants).await?.is_empty() {
-                return Ok(false);
-            }
-        }
-        Ok(record.credentials.is_empty())
     }
 
     async fn has_journal(&self, owner: PolicySubject) -> Result<bool, AdminError> {

@@ -85,6 +85,7 @@ impl RequestHandler {
             }
             let mut row = listed(record, names.of(record.id), defaults, result);
             row.account.domain_suspended = suspended[domain];
+            row.account.team = self.is_team_mailbox(record).await?;
             rows.push(row);
         }
         Ok(rows)

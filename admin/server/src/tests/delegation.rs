@@ -144,6 +144,15 @@ async fn a_team_mailbox_has_no_login_and_is_shared_with_its_members() {
     assert_eq!(reply["added"].as_array().unwrap().len(), 4);
     assert!(!account().await.unwrap().enabled);
     assert_eq!(senders(&server, "ann").await, ["ann", "info"]);
+    let usage = json!({"command": "quota", "operation": "usage", "domain": "a.test"});
+    let usage = server.ask(usage).await;
+    let rows = usage["quota_reply"]["usage"]["accounts"]
+        .as_array()
+        .unwrap();
+    assert!(rows.iter().any(|row| row["team"] == true));
+    for row in rows {
+        assert_eq!(row["team"] == true, row["user"] == "info@a.test");
+    }
     let again = team("team-add", "info", &["cy"]).await;
     assert_eq!(
         (&again["account_created"], &again["added"]),

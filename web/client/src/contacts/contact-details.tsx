@@ -2,7 +2,7 @@
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
-import { language, t } from "../texts/index.ts";
+import { formatDate, t } from "../texts/index.ts";
 import { CommandMenu } from "../ui/command-menu.tsx";
 import { useApp } from "../ui/context.ts";
 import { IconButton } from "../ui/icons.tsx";
@@ -85,12 +85,11 @@ function Property({ label, entry, children }: { label: string; entry?: Entry; ch
   ) : null;
 }
 
-function formatDate(text: string): string {
+function formatAnniversary(text: string): string {
   const date = parseDate(text);
   if (!date) return text;
   const options = { day: "numeric", month: "long", year: date.year ? "numeric" : undefined } as const;
-  const locale = navigator.languages.find((name) => name.startsWith(language.value)) ?? language.value;
-  return new Date(date.year ?? 2000, (date.month ?? 1) - 1, date.day).toLocaleDateString(locale, options);
+  return formatDate(new Date(date.year ?? 2000, (date.month ?? 1) - 1, date.day), options);
 }
 
 function Properties({ card }: { card: Card }) {
@@ -147,8 +146,8 @@ function Properties({ card }: { card: Card }) {
           .map(({ name }) => name)
           .join(", ")}
       </Property>
-      <Property label={t("contact.birthday")}>{formatDate(dateOf(card, "birth"))}</Property>
-      <Property label={t("contact.anniversary")}>{formatDate(dateOf(card, "wedding"))}</Property>
+      <Property label={t("contact.birthday")}>{formatAnniversary(dateOf(card, "birth"))}</Property>
+      <Property label={t("contact.anniversary")}>{formatAnniversary(dateOf(card, "wedding"))}</Property>
       <Property label={t("contact.note")}>
         {valuesOf(card.notes)
           .map(({ note }) => note)

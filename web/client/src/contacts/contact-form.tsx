@@ -1,8 +1,10 @@
 /** Form for a new or existing contact. */
+
 import { useSignal } from "@preact/signals";
 import { useLayoutEffect, useRef } from "preact/hooks";
 import { isAddress } from "../mail/addresses.ts";
 import { t } from "../texts/index.ts";
+import { TypedDate } from "../ui/formats.tsx";
 import { Icon, IconButton } from "../ui/icons.tsx";
 import type { EntryType } from "./card.ts";
 import { CardForm, type EditorProps } from "./card-form.tsx";
@@ -14,6 +16,7 @@ import {
   type TextName,
   withFormValues,
 } from "./form-values.ts";
+import { PhotoField } from "./photo-field.tsx";
 
 const LISTS: ListName[] = ["emails", "phones", "addresses", "links"];
 
@@ -67,6 +70,7 @@ export function ContactForm(props: EditorProps) {
         {field("company")}
         {field("job")}
       </div>
+      <PhotoField uri={values.value.photo} onChange={(photo) => change({ photo })} />
       {LISTS.map((name) => (
         <Rows key={name} name={name} rows={values.value[name]} onChange={(rows) => change({ [name]: rows })} />
       ))}
@@ -78,6 +82,7 @@ export function ContactForm(props: EditorProps) {
           value={values.value.birthday}
           onInput={(event) => change({ birthday: event.currentTarget.value })}
         />
+        <TypedDate value={values.value.birthday} />
       </label>
       <label>
         {t("contact.note")}

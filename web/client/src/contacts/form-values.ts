@@ -1,4 +1,5 @@
 /** The contact form's view of a card. Only what the user has changed is written back, so all else is kept. */
+
 import type { Arguments } from "../jmap/connection.ts";
 import { newId } from "../jmap/outbox.ts";
 import type { Id } from "../jmap/types.ts";
@@ -26,6 +27,7 @@ import {
   valuesOf,
 } from "./card.ts";
 import { asUri } from "./file-entries.ts";
+import { photoOf } from "./photos.ts";
 
 export type ListName = "emails" | "phones" | "addresses" | "links";
 
@@ -39,7 +41,7 @@ export interface Row {
 
 export type TextName = "given" | "surname" | "company" | "job" | "birthday" | "note";
 
-export type FormValues = Record<TextName, string> & Record<ListName, Row[]>;
+export type FormValues = Record<TextName | "photo", string> & Record<ListName, Row[]>;
 
 const isSame = (one: unknown, other: unknown) => JSON.stringify(one) === JSON.stringify(other);
 
@@ -51,6 +53,7 @@ export function formValuesOf(card: Card): FormValues {
     ...(card.name?.components?.length
       ? { given: partOf(card.name, "given"), surname: partOf(card.name, "surname") }
       : splitName(ownName(card))),
+    photo: photoOf(card) ?? "",
     company: companyOf(card),
     job: valuesOf(card.titles)[0]?.name ?? "",
     // A date field cannot show a date without a year.
@@ -79,6 +82,10 @@ export function withFormValues(original: Card, values: FormValues): Card {
   }
   if (changed("job")) setFirst(card, "titles", job ? { name: job } : null);
   if (changed("note")) setFirst(card, "notes", note ? { note } : null);
+  if (values.photo !== before.photo) {
+    card.media = Object.fromEntries(Object.entries(card.media ?? {}).filter(([, { kind }]) => kind !== "photo"));
+    if (values.photo) addTo(card, "media", { kind: "photo", mediaType: "image/jpeg", uri: values.photo });
+  }
   if (changed("birthday")) {
     const date = parseDate(values.birthday);
     setFirst(card, "anniversaries", date && { kind: "birth", date }, "birth");

@@ -15,9 +15,9 @@ export function photoOf(card: Card): string | undefined {
   )?.uri;
 }
 
-async function scaled(uri: string): Promise<string> {
-  const bytes = Uint8Array.from(atob(uri.slice(uri.indexOf(",") + 1)), (byte) => byte.charCodeAt(0));
-  const picture = await createImageBitmap(new Blob([bytes]));
+/** Returns a small JPEG as a `data:` URI. Rejects if the browser cannot decode the file. */
+export async function scaled(file: Blob): Promise<string> {
+  const picture = await createImageBitmap(file);
   const scale = Math.min(1, SIDE_PX_MAX / Math.max(picture.width, picture.height));
   const [width, height] = [Math.ceil(picture.width * scale), Math.ceil(picture.height * scale)];
   const canvas = Object.assign(document.createElement("canvas"), { width, height });
@@ -38,7 +38,8 @@ export async function fitPhotos({ media = {} }: Card): Promise<boolean> {
   for (const [id, { kind, uri = "" }] of Object.entries(media)) {
     if (uri.length <= URI_CHARS_MAX) continue;
     try {
-      media[id] = { kind, mediaType: "image/jpeg", uri: await scaled(uri) };
+      const bytes = Uint8Array.from(atob(uri.slice(uri.indexOf(",") + 1)), (byte) => byte.charCodeAt(0));
+      media[id] = { kind, mediaType: "image/jpeg", uri: await scaled(new Blob([bytes])) };
     } catch {
       if (uri.length <= UNSCALED_URI_CHARS_MAX) continue;
       delete media[id];

@@ -6,6 +6,9 @@ import type { SortOrder } from "./sort-order.ts";
 export interface Settings {
   /** Language tag; null means the browser's language. */
   language: string | null;
+  /** Locale of dates and numbers; null means the browser's. */
+  formats: string | null;
+  hasShortcuts: boolean;
   theme: "auto" | "light" | "dark";
   isByThread: boolean;
   /** Order of all folders. Those of outgoing mail read `from` as `to`. */
@@ -20,6 +23,8 @@ export interface Settings {
 const KEY = "mailrook.settings";
 const DEFAULTS: Settings = {
   language: null,
+  formats: null,
+  hasShortcuts: true,
   theme: "auto",
   isByThread: true,
   order: "newest",

@@ -12,7 +12,7 @@ const utcDate = (date: Date) => `${date.toISOString().slice(0, 19)}Z`;
 
 /** Reads `2025`, `2025-04`, `2025/04/16`, `16.04.2025`, `04/16/2025`, `today` or `yesterday`. */
 export function periodOf(text: string, locale?: string): Period | null {
-  const [year, month, day] = numbersOf(text, locale);
+  const [year, month, day] = numbersOf(inAscii(text, locale), locale);
   if (year === undefined) return null;
   const start = new Date(year, (month ?? 1) - 1, day ?? 1);
   // The 31st of February would become a day in March.
@@ -26,6 +26,14 @@ export function dateOfAge(text: string): string | null {
   const [, digits, unit = ""] = /^(\d+)([hdwmy])$/.exec(text) ?? [];
   const date = new Date(Date.now() - Number(digits) * (AGE_HOURS[unit] ?? 0) * 3_600_000);
   return date.getFullYear() >= 1000 ? utcDate(date) : null;
+}
+
+/** Replaces the locale's digits, and drops the direction marks and the final dot that some locales write. */
+function inAscii(text: string, locale: string | undefined): string {
+  const digits = [...(9_876_543_210).toLocaleString(locale, { useGrouping: false })].reverse();
+  return text
+    .replace(/\p{Bidi_Control}|\.$/gu, "")
+    .replace(/\p{Nd}/gu, (digit) => (digits.includes(digit) ? String(digits.indexOf(digit)) : digit));
 }
 
 /** Year, month and day, as far as the text names them. The locale decides whether `04/05/2025` is in April. */

@@ -1,4 +1,5 @@
 /** The search form. It writes a query, which can then be edited, bookmarked or saved. */
+
 import { useSignal } from "@preact/signals";
 import { useMemo } from "preact/hooks";
 import { useSuggestions } from "../contacts/entry-points.tsx";
@@ -9,6 +10,7 @@ import { useApp } from "../ui/context.ts";
 import { Dialog } from "../ui/dialog.tsx";
 import { folderLabel } from "../ui/folder-select.tsx";
 import { folderRows } from "../ui/folders.tsx";
+import { TypedDate } from "../ui/formats.tsx";
 import { findMailbox, folderTerm } from "./folders.ts";
 import { type FormValues, formValuesOf, queryOf } from "./form-values.ts";
 import { PersonField } from "./person-field.tsx";
@@ -51,10 +53,12 @@ export function SearchForm({ query, onClose }: { query: string; onClose: () => v
           <label>
             {t("searchSince")}
             <input type="date" {...bind("after")} />
+            <TypedDate value={values.value.after} />
           </label>
           <label>
             {t("searchUntil")}
             <input type="date" min={values.value.after} {...bind("until")} />
+            <TypedDate value={values.value.until} />
           </label>
         </div>
         <label class="checkbox">

@@ -1,6 +1,8 @@
 /** The operators of a query, with their synonyms from Gmail, Outlook and Fastmail. */
+
 import type { Filter, FilterCondition } from "../jmap/types.ts";
 import { isKeywordText, keywordOfLabel } from "../mail/labels.ts";
+import { locale } from "../texts/index.ts";
 import { dateOfAge, periodOf } from "./dates.ts";
 
 const SYNONYMS: Record<string, string[]> = {
@@ -93,7 +95,7 @@ export function conditionOf(operator: string, value: string, isExact: boolean): 
 }
 
 function dateConditionOf(operator: string, value: string): FilterCondition | null {
-  const period = (text: string) => periodOf(text, globalThis.navigator?.language);
+  const period = (text: string) => periodOf(text, locale.value);
   switch (operator) {
     case "before":
     case "after":

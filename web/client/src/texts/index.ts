@@ -7,24 +7,33 @@ export const translation = signal<{ tag: string; texts: Texts }>({ tag: "en", te
 
 export const language = computed(() => translation.value.tag);
 
-/** Uses the browser's region, because date formats differ between countries with the same language. */
-const locale = computed(() => navigator.languages.find((name) => name.startsWith(language.value)) ?? language.value);
+/** Locale of dates and numbers, which needs no translation; `languages.ts` sets it. */
+export const locale = signal("en");
 
 export function t(key: keyof Texts, values: Record<string, string | number> = {}): string {
-  return translation.value.texts[key].replace(/\{(\w+)\}/g, (_, name: string) => String(values[name] ?? ""));
+  return translation.value.texts[key].replace(/\{(\w+)\}/g, (_, name: string) => {
+    const value = values[name] ?? "";
+    return typeof value === "number" ? formatCount(value) : value;
+  });
+}
+
+/** Keeps the parts of a right-to-left date in order within left-to-right text. */
+function isolated(date: string): string {
+  return /[\p{sc=Arab}\p{sc=Hebr}\u200f]/u.test(date) ? `\u2067${date}\u2069` : date;
 }
 
 const formats = new Map<string, Intl.DateTimeFormat>();
 
 function dateFormat(options: Intl.DateTimeFormatOptions): Intl.DateTimeFormat {
   const key = locale.value + JSON.stringify(options);
-  const format = formats.get(key) ?? new Intl.DateTimeFormat(locale.value, options);
+  // Date fields and searches know no other calendar.
+  const format = formats.get(key) ?? new Intl.DateTimeFormat(locale.value, { ...options, calendar: "gregory" });
   formats.set(key, format);
   return format;
 }
 
-function formatDate(date: Date, options: Intl.DateTimeFormatOptions): string {
-  return dateFormat(options).format(date);
+export function formatDate(date: Date, options: Intl.DateTimeFormatOptions): string {
+  return isolated(dateFormat(options).format(date));
 }
 
 /** Shortest unambiguous form: the time for today, the day for this year, otherwise the full date. */
@@ -54,7 +63,7 @@ export function formatPeriod(start: Date, end: Date | null, isAllDay: boolean): 
   const format = dateFormat(isAllDay ? day : { ...day, hour: "numeric", minute: "2-digit" });
   // The end date of an all-day event is exclusive (RFC 5545 §3.6.1).
   const last = isAllDay && end ? new Date(end.getTime() - 1) : end;
-  return last && last > start ? format.formatRange(start, last) : format.format(start);
+  return isolated(last && last > start ? format.formatRange(start, last) : format.format(start));
 }
 
 export function formatCount(count: number): string {

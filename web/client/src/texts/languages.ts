@@ -3,7 +3,7 @@ import { computed, effect } from "@preact/signals";
 import { sleep } from "../jmap/http.ts";
 import { settings } from "../mail/settings.ts";
 import { en } from "./en.ts";
-import { translation } from "./index.ts";
+import { locale, translation } from "./index.ts";
 
 /** Built file of each translation, by language tag; the build fills them in from `languages/`. */
 declare const LANGUAGE_FILES: Record<string, string>;
@@ -21,6 +21,17 @@ const wanted = computed(() => {
   const tags = [settings.value.language ?? [], navigator.languages.flatMap((tag) => [tag, tag.split("-")[0]])].flat();
   return tags.find((tag) => tag && LANGUAGES.includes(tag)) ?? "en";
 });
+
+/** The browser's locale, with the month names of the language that the user has chosen, if any. */
+function defaultLocale(chosen: string | null): string {
+  try {
+    const own = new Intl.Locale(navigator.language);
+    return String(chosen ? new Intl.Locale(chosen, { region: own.maximize().region }) : own);
+  } catch {
+    // Some systems report a POSIX locale, such as `C`.
+    return wanted.value;
+  }
+}
 
 /** Name of a language in that language. */
 export function languageName(tag: string): string {
@@ -45,5 +56,8 @@ async function load(tag: string): Promise<void> {
 
 /** Follows the user's choice from now on. Resolves once the first language is loaded, or has failed to load. */
 export function followLanguage(): Promise<void> {
+  effect(() => {
+    locale.value = settings.value.formats ?? defaultLocale(settings.value.language);
+  });
   return new Promise((resolve) => effect(() => void load(wanted.value).then(resolve)));
 }

@@ -1,4 +1,5 @@
 /** A message's attachments. Pictures and PDFs have a preview, messages and reports open in place; all can be saved. */
+
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
@@ -12,6 +13,7 @@ import { formatSize, t } from "../texts/index.ts";
 import { BlobText } from "./blob-text.tsx";
 import { useApp } from "./context.ts";
 import { startSavingPart } from "./download.ts";
+import { DownloadAll } from "./download-all.tsx";
 import { Icon, IconButton, type IconName } from "./icons.tsx";
 import { isPdf, PdfPreview } from "./pdf-preview.tsx";
 import { PicturePreview } from "./picture-preview.tsx";
@@ -199,6 +201,7 @@ export function Attachments({ parts, images, showMessage }: AttachmentsProps) {
       <ul class="attachments" aria-label={t("attachments")}>
         {[...parts.filter((part) => !isPicture(part)), ...pictures].map(item)}
       </ul>
+      {parts.length > 1 && <DownloadAll parts={parts} nameOf={nameOf} />}
       {previewed.value && (
         <PicturePreview
           pictures={pictures}

@@ -100,7 +100,7 @@ export function IconButton({
       {...rest}
     >
       <Icon name={icon} isFilled={isFilled ?? false} />
-      {caption}
+      {caption && <span>{caption}</span>}
     </button>
   );
 }

@@ -1,9 +1,11 @@
 /** Dialog that asks when to send a message. */
+
 import { useSignal } from "@preact/signals";
 import { localDate } from "../mail/drafts.ts";
 import { presetTimes } from "../mail/scheduled.ts";
 import { mediumDate, t } from "../texts/index.ts";
 import { ComposerDialog } from "./composer-dialog.tsx";
+import { TypedDate } from "./formats.tsx";
 
 interface SendLaterProps {
   delayMsMax: number;
@@ -45,6 +47,7 @@ export function SendLater({ delayMsMax, onPick, onClose }: SendLaterProps) {
           defaultValue={typed.peek()}
           onInput={(event) => (typed.value = event.currentTarget.value)}
         />
+        <TypedDate value={typed.value} />
       </label>
       {isWrong.value && (
         <p class="warning" role="alert">

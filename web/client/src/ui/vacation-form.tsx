@@ -1,9 +1,11 @@
 /** Out-of-office settings. */
+
 import type { VacationResponse } from "../jmap/types.ts";
 import { htmlToText } from "../mail/html-to-text.ts";
 import { endOfDay, firstDay, lastDay, startOfDay, vacationStatus } from "../mail/vacation.ts";
 import { t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
+import { TypedDate } from "./formats.tsx";
 import { useVacationText } from "./reminders.tsx";
 import { Checkbox, InvalidInput, SettingForm } from "./setting-form.tsx";
 import { Group } from "./settings-group.tsx";
@@ -70,6 +72,7 @@ export function VacationForm() {
                       value={first}
                       onInput={(event) => edit({ first: event.currentTarget.value })}
                     />
+                    <TypedDate value={first} />
                   </label>
                   <label>
                     {t("lastDay")}
@@ -79,6 +82,7 @@ export function VacationForm() {
                       value={last}
                       onInput={(event) => edit({ last: event.currentTarget.value })}
                     />
+                    <TypedDate value={last} />
                   </label>
                 </div>
                 <p class="hint">{t("vacationDaysHint", { zone: Intl.DateTimeFormat().resolvedOptions().timeZone })}</p>

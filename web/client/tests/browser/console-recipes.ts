@@ -90,6 +90,8 @@ export const RECIPES: Record<string, Task> = {
     await site.sees("has full access to", "may send as");
     assert.deepEqual(await site.sharesOf("info@example.org"), [`${ALICE} full`, `${BOB} full`]);
     await site.send("info@example.org", ALICE, { user: BOB });
+    await site.open("accounts?q=info");
+    await site.main.getByRole("cell", { name: "team", exact: true }).waitFor();
   },
   "Let a department send as its alias": async (site) => {
     await site.open("aliases");

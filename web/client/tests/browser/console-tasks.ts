@@ -142,8 +142,11 @@ const OTHER_TASKS: Record<string, Task> = {
 
     await page.setViewportSize({ width: 360, height: 720 });
     const hiddenWidth = await site.main.locator(".scroller").evaluate((of) => of.scrollWidth - of.clientWidth);
+    const sender = site.main.locator("td", { hasText: "eve@lure.example" }).first();
+    const label = await sender.evaluate((cell) => getComputedStyle(cell, "::before").content);
     await page.setViewportSize({ width: 1280, height: 720 });
     assert.equal(hiddenWidth, 0);
+    assert.match(label, /Sender/);
 
     await site.main.getByLabel("Select quarantined one").press("Space");
     await site.sees("1 selected");
@@ -154,6 +157,22 @@ const OTHER_TASKS: Record<string, Task> = {
     assert.match((await site.act("Delete selected")).result, /Deleted 2 of 2 jobs/);
     await site.sees("No matching mail is held", "0 selected");
     assert.deepEqual(await site.mailboxesWith(BOB, "quarantined two"), []);
+  },
+  "advice links to the manual": async (site) => {
+    const { page } = site.fixture;
+    const { overview } = await site.api("overview", {});
+    const path = "docs/guides/operations/backup.md";
+    const advice = [{ severity: "warning", check: "backup", about: "", found: "No backup.", advice: `See ${path}.` }];
+    const json = { overview: { ...overview, problems: [], advice } };
+    await page.route("**/commands/overview", (request) => request.fulfill({ json }));
+    await site.open("overview");
+    const [manual] = await Promise.all([
+      page.context().waitForEvent("page"),
+      site.main.getByRole("link", { name: path }).click(),
+    ]);
+    await manual.getByRole("heading", { level: 1, name: /back/i }).waitFor();
+    await manual.close();
+    await page.unroute("**/commands/overview");
   },
   "the overview links to held mail": async (site) => {
     const { page } = site.fixture;

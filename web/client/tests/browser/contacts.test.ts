@@ -1,4 +1,5 @@
 /** Contacts in Chromium, against the real server. The tests build on each other's cards. */
+
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import type { Server } from "node:http";
@@ -12,6 +13,7 @@ import type { GetResponse, QueryResponse } from "../../src/jmap/types.ts";
 import { launchChromium } from "../server/chromium.ts";
 import { type Account, Cluster } from "../server/cluster.ts";
 import { listenInFront } from "../server/front.ts";
+import { DOT } from "../server/mail.ts";
 import { expectAccessible } from "./accessibility.ts";
 import { fillSignIn } from "./everyday-tasks.ts";
 
@@ -104,6 +106,25 @@ test("a contact is added, and an edit keeps what another client has written", { 
   const [card] = (await storedCards("Winter")) as [StoredCard & Record<string, unknown>];
   assert.deepEqual(emailsOf(card).sort(), ["zoe@example.org", "zw@example.com"]);
   assert.deepEqual([card["example.org:shoe"], valuesOf(card.phones)[0]?.number], [38, "+49 171 555"]);
+});
+
+test("a contact's photo is chosen and removed", { skip }, async () => {
+  const choose = (buffer: Buffer) =>
+    page.locator("form input[type=file]").setInputFiles({ name: "a.png", mimeType: "image/png", buffer });
+  const savedPhotos = async () => {
+    await button("Save").click();
+    await heading("Zoë Winter").waitFor();
+    return valuesOf((await storedCards("Winter"))[0]?.media).length;
+  };
+  await button("Edit").click();
+  await choose(Buffer.from("text"));
+  await page.getByText("Choose a JPEG").waitFor();
+  await choose(Buffer.from(DOT));
+  await page.getByAltText("Photo").waitFor();
+  assert.equal(await savedPhotos(), 1);
+  await button("Edit").click();
+  await button("Remove Photo").click();
+  assert.equal(await savedPhotos(), 0);
 });
 
 test("an import accounts for each entry, scales photos down, and adds nothing twice", { skip }, async () => {

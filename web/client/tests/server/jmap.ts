@@ -171,12 +171,12 @@ export class JmapServer {
   }
 
   /** A message that arrives, later than all before. */
-  deliver(subject: string, text: string, type = "text/plain"): Id {
+  deliver(subject: string, text: string, type = "text/plain", attachments: object[] = []): Id {
     const email = {
       from: [{ name: "Ben Okafor", email: "ben@example.org" }],
       to: [ME],
       subject,
-      attachments: [],
+      attachments,
       keywords: {},
     };
     const bodyValues = { only: { value: text } };

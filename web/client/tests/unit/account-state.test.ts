@@ -4,6 +4,7 @@ import { forwardingState, loginBars, maySwitchLogin } from "../../src/console/pa
 
 test("login state names the disabling authority and a suspended domain", () => {
   assert.deepEqual(loginBars({ enabled: true }), []);
+  assert.deepEqual(loginBars({ enabled: false, disabled_by: "site", team: true }), ["team mailbox"]);
   assert.deepEqual(loginBars({ enabled: true, domain_suspended: true }), ["domain suspended"]);
   assert.deepEqual(loginBars({ enabled: false, disabled_by: "site" }), ["disabled by the site"]);
 });

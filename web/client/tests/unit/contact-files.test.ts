@@ -234,7 +234,7 @@ test("a broken row is named with its line, and a file without headings is refuse
   for (const text of ["", "Ada,ada@example.org", "PK\x03\x04"]) assert.throws(() => read(text), UnknownFormat);
 });
 
-test("an exported table has no cell that starts a formula, and reads back unchanged", () => {
+test("an exported table guards all formula signs except in phone numbers, and reads back unchanged", () => {
   const card = firstOf(TABLES.Google);
   card.phones = { ...card.phones, k3: { number: "+49 30 3", contexts: { work: true } } };
   card.addresses = {
@@ -244,7 +244,7 @@ test("an exported table has no cell that starts a formula, and reads back unchan
   card.organizations = { k1: { name: "=1+1" } };
   card.notes = { k1: { note: "@a;=b\n-c\n'+d" } };
   const text = writeCsv([card]);
-  assert.doesNotMatch(text, /[,;\n]"?[=+@-]/);
+  assert.deepEqual(text.match(/[,;\n]"?[=+@-][^,]*/g), [",+49 30 3"]);
   assert.deepEqual(cardsOf(text).map(summary), [summary(card)]);
 });
 

@@ -128,9 +128,30 @@ export function Time({ at }: { at: string | number | null | undefined }) {
   );
 }
 
-/** A message from the server, with its `quoted commands` set as code. */
+/** Names of the files in `../manual`; the build fills them in. */
+declare const MANUAL_PAGES: string[];
+
+function withManualLinks(text: string): ComponentChildren {
+  return text.split(/(docs\/[\w/-]+\.md)/).map((part, index) => {
+    const name = part.slice("docs/".length, -".md".length).replace(/\W/g, "_");
+    if (index % 2 === 0 || !MANUAL_PAGES.includes(name)) return part;
+    return (
+      <a key={index} href={`${name}.html`} target="_blank" rel="noopener">
+        {part}
+      </a>
+    );
+  });
+}
+
+/** A message from the server, with its `quoted commands` set as code, and links to the manual. */
 export function Prose({ text }: { text: string }) {
-  return <>{text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? <code key={index}>{part}</code> : part))}</>;
+  return (
+    <>
+      {text
+        .split(/`([^`]+)`/)
+        .map((part, index) => (index % 2 ? <code key={index}>{part}</code> : withManualLinks(part)))}
+    </>
+  );
 }
 
 export function Findings({ findings }: { findings: Finding[] }) {

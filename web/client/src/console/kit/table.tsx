@@ -128,7 +128,7 @@ function Rows<Row>(table: TableProps<Row> & { rows: Row[] }) {
             <tr key={index}>
               {select && <td class="select">{select.one(row)}</td>}
               {columns.map((column) => (
-                <td key={column.title} class={classOf(column)}>
+                <td key={column.title} class={classOf(column)} data-title={column.title}>
                   {cellOf(column, row)}
                 </td>
               ))}

@@ -4,9 +4,13 @@ import type { AccountInfo, AccountSieveInfo } from "../../api-types.ts";
 const AUTHORITIES = { site: "the site", domain: "an administrator of the domain", ldap: "the LDAP sync" };
 
 /** Returns the reasons why an account cannot log in; none if it can. */
-export function loginBars(account: Pick<AccountInfo, "enabled" | "disabled_by" | "domain_suspended">): string[] {
+export function loginBars(
+  account: Pick<AccountInfo, "enabled" | "disabled_by" | "domain_suspended" | "team">,
+): string[] {
   const bars: string[] = [];
-  if (!account.enabled) bars.push(account.disabled_by ? `disabled by ${AUTHORITIES[account.disabled_by]}` : "disabled");
+  if (account.team) bars.push("team mailbox");
+  else if (!account.enabled)
+    bars.push(account.disabled_by ? `disabled by ${AUTHORITIES[account.disabled_by]}` : "disabled");
   if (account.domain_suspended) bars.push("domain suspended");
   return bars;
 }

@@ -98,6 +98,7 @@ export function AccountsPage({ args: [address, tab], query }: PageProps) {
 }
 
 function loginState(account: AccountWithUsage): string {
+  if (account.team) return "team";
   if (!account.enabled) return "disabled";
   if (account.domain_suspended) return "domain suspended";
   return account.passwords > 0 ? "enabled" : "no password";
