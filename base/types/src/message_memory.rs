@@ -23,6 +23,12 @@ pub const fn message_peak(size: u64) -> u64 {
     size.saturating_mul(2).saturating_add(in_transit)
 }
 
+/// Like [`message_peak`], with two more forms: a hook's new body and the message around it, and
+/// later a journal report and its compressed chunks.
+pub const fn copied_message_peak(size: u64) -> u64 {
+    message_peak(size).saturating_add(size.saturating_mul(2))
+}
+
 /// Returns the smallest memory pool for messages of `size_max` bytes. Large messages get three
 /// quarters of a pool; the margin lets others arrive while the largest is stored.
 pub const fn pool_memory_min(size_max: u64) -> u64 {

@@ -104,6 +104,11 @@ pub trait FilterSession: Send {
         peer
     }
 
+    /// True if external filters get the message. That takes memory for further copies.
+    fn has_hooks(&self) -> bool {
+        false
+    }
+
     /// Evaluates a complete message, ending the transaction.
     fn judge_message<'a>(
         &'a mut self,

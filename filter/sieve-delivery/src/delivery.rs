@@ -96,6 +96,7 @@ pub struct SieveDelivery {
     pub(crate) heavy_accounts: AccountLocks,
     pub(crate) heavy_pool: BlockingPool,
     pub(crate) edited_bytes_max: u64,
+    pub(crate) edit_turns: Arc<tokio::sync::Mutex<()>>,
     scripts: ScriptCache,
     /// Cache of the tracking IDs that the shard has probably recorded. A wrong entry costs a round
     /// trip.
@@ -165,6 +166,7 @@ impl SieveDelivery {
             // Half the cores stay free for other mail.
             heavy_pool: BlockingPool::new(cores / 2, HEAVY_QUEUE_MAX),
             edited_bytes_max: EDITED_BYTES_MAX.min(MemoryShare::Messages.bytes() / 2),
+            edit_turns: Arc::default(),
             guesses: Cache::builder()
                 .max_capacity(MemoryShare::SieveTracking.bytes() / GUESS_BYTES)
                 .eviction_policy(EvictionPolicy::Lru)
@@ -255,7 +257,7 @@ impl SieveDelivery {
                 break;
             }
             self.round(sequence, &mut request, due, started).await;
-            text.release_copies();
+            text.release_copies().await;
         }
         Ok(all.into_iter().filter_map(|(_, of)| of.outcome).collect())
     }

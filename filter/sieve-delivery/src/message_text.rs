@@ -1,20 +1,33 @@
 //! Raw text of a prepared message, decompressed only as far as scripts need it.
 
-use std::sync::{
-    Arc, OnceLock,
-    atomic::{AtomicU64, Ordering::Relaxed},
+use std::{
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
 };
 
 use bytes::Bytes;
 use mailrook_sieve::Message;
-use mailrook_store_api::{PreparedMessage, StoreError, decompress_chunk};
-use tokio::sync::Mutex;
+use mailrook_store_api::{PreparedMessage, StoreError, budget::OutOfMemory, decompress_chunk};
+use tokio::{
+    sync::{Mutex, OwnedMutexGuard},
+    time::timeout,
+};
 
 /// Maximum size of a message that is hashed or signed on an async thread: well under a millisecond.
 const INLINE_BYTES_MAX: usize = 64 << 10;
 
 /// Maximum edited versions that recipients share. Each takes a call to the store.
 const SHARED_VERSIONS_MAX: usize = 4;
+
+/// Size of edited copies up to which a message needs no turn. Neither does its first copy, which
+/// takes the place of the received text.
+const CONCURRENT_COPY_BYTES_MAX: u64 = 1 << 20;
+
+/// Wait for a turn after which a recipient is deferred: a third of the time for a delivery.
+const TURN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Edited header, and the message that has it.
 type SharedVersion = (Vec<u8>, Arc<PreparedMessage>);
@@ -26,6 +39,8 @@ pub(crate) struct MessageText {
     whole: OnceLock<Result<Bytes, StoreError>>,
     /// Size of the edited copies that recipients have reserved.
     copied_bytes: AtomicU64,
+    /// The node's turn for large edited copies, until they are released.
+    turn: Mutex<Option<OwnedMutexGuard<()>>>,
     shared_versions: Mutex<Vec<SharedVersion>>,
 }
 
@@ -36,6 +51,7 @@ impl MessageText {
             first_chunk: OnceLock::new(),
             whole: OnceLock::new(),
             copied_bytes: AtomicU64::new(0),
+            turn: Mutex::default(),
             shared_versions: Mutex::default(),
         }
     }
@@ -46,8 +62,26 @@ impl MessageText {
         self.copied_bytes.fetch_add(bytes, Relaxed) < bytes_max
     }
 
+    /// Waits for the node's only turn if the reserved copies are large, so that their limit holds
+    /// for all messages together.
+    pub(crate) async fn wait_for_turn(&self, turns: &Arc<Mutex<()>>) -> Result<(), StoreError> {
+        let allowed = CONCURRENT_COPY_BYTES_MAX.max(u64::from(self.prepared.size()));
+        if self.copied_bytes.load(Relaxed) <= allowed {
+            return Ok(());
+        }
+        let wait = async {
+            let mut turn = self.turn.lock().await;
+            if turn.is_none() {
+                *turn = Some(Arc::clone(turns).lock_owned().await);
+            }
+        };
+        let waited = Box::pin(timeout(TURN_TIMEOUT, wait)).await;
+        waited.map_err(|_elapsed| OutOfMemory.into())
+    }
+
     /// Releases the memory reserved for edited copies.
-    pub(crate) fn release_copies(&self) {
+    pub(crate) async fn release_copies(&self) {
+        *self.turn.lock().await = None;
         self.copied_bytes.store(0, Relaxed);
     }
 
@@ -137,4 +171,26 @@ pub async fn offload<T: Send + 'static>(
     }
     let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|error| StoreError::Internal(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn one_message_at_a_time_has_large_edited_copies() {
+        let message = Arc::new(PreparedMessage::new(b"Subject: x\r\n\r\ntext\r\n").unwrap());
+        let [first, second, small] = [100_000, 100_000, 2].map(|copies| {
+            let text = MessageText::new(Arc::clone(&message));
+            text.reserve_copies(copies, u64::MAX);
+            text
+        });
+        let turns = Arc::new(Mutex::new(()));
+        for text in [&first, &first, &small] {
+            text.wait_for_turn(&turns).await.unwrap();
+        }
+        second.wait_for_turn(&turns).await.unwrap_err();
+        first.release_copies().await;
+        second.wait_for_turn(&turns).await.unwrap();
+    }
 }

@@ -188,6 +188,9 @@ impl Planner<'_> {
         if versions <= EDITED_VERSIONS_MAX {
             let Attempt { service, text, .. } = self.attempt;
             self.may_edit = text.reserve_copies(versions, service.edited_bytes_max);
+            if self.may_edit && versions > 0 {
+                text.wait_for_turn(&service.edit_turns).await?;
+            }
             if self.may_edit && versions == 1 && text.prepared.size() >= SHARED_EDIT_BYTES_MIN {
                 self.plan.shared_edit = self.share_edit(&outcome.actions).await?;
             }

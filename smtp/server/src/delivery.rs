@@ -204,7 +204,7 @@ async fn try_deliver(
     let has_journals = entry.is_some();
     let correspondents = Correspondents::of(context, &transaction, &octets);
     let mut discards = Discards::default();
-    let judged = judge(context, filter, transaction, octets, memory, &mut discards);
+    let judged = judge(context, filter, transaction, octets, &mut discards);
     let Some(mut judged) = judged.await? else {
         let acknowledged_queued = journal::write(context, entry, &[], b"", None).await?;
         discards.trace();
@@ -216,7 +216,7 @@ async fn try_deliver(
     };
     let mut looping = mem::take(&mut judged.looping);
     let mut held = mem::take(&mut judged.held);
-    let mut prepared = prepare(context, judged, &mut held, &mut discards).await?;
+    let mut prepared = prepare(context, judged, memory, &mut held, &mut discards).await?;
     if let Some(hold) = &prepared.quarantine {
         held = held::hold_all(&prepared.rcpts, hold);
     }

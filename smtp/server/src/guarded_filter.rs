@@ -126,6 +126,11 @@ impl GuardedFilterSession {
         matches!(self.state.get_mut(), State::Active(_))
     }
 
+    /// Calls [`FilterSession::has_hooks`].
+    pub(crate) fn has_hooks(&self) -> bool {
+        matches!(&*self.state.lock(), State::Active(session) if session.has_hooks())
+    }
+
     /// True if the client is trusted.
     pub(crate) fn is_trusted(&self) -> bool {
         self.is_trusted || matches!(*self.state.lock(), State::Trusted)

@@ -5,7 +5,7 @@ use std::time::Duration;
 use mailrook_store_api::budget::{
     MemoryUse, OutOfMemory, Reservation, ResourceOwner, UploadBuffer,
 };
-use mailrook_types::message_memory::message_peak;
+use mailrook_types::message_memory::{copied_message_peak, message_peak};
 
 use crate::server::SmtpServerState;
 
@@ -19,26 +19,35 @@ pub(crate) struct MessageBuffer {
     upload: Result<Box<UploadBuffer>, OutOfMemory>,
     expected_size: u64,
     size_max: u64,
+    /// Memory for the delivery of a message, by its size.
+    peak: fn(u64) -> u64,
 }
 
 impl MessageBuffer {
-    /// Creates an empty buffer. `size` is the SIZE parameter of MAIL.
+    /// Creates an empty buffer. `size` is the SIZE parameter of MAIL. `is_copied` is true if a hook
+    /// or a journal may get the message.
     pub(crate) fn new(
         shared: &SmtpServerState,
         owner: ResourceOwner,
         size: Option<u64>,
+        is_copied: bool,
     ) -> MessageBuffer {
+        let peak: fn(u64) -> u64 = match is_copied {
+            true => copied_message_peak,
+            false => message_peak,
+        };
         let size_max = shared.settings.smtp.message_size_max.0;
         let size = size.unwrap_or(0).min(size_max);
         let expected_size = size_max.min(size + size / SIZE_MARGIN_DIVISOR);
         let pool = shared.dependencies.mailstore.memory_pool();
         let mut upload = Box::new(UploadBuffer::new(pool, MemoryUse::Smtp, owner));
         upload.set_progress_timeout(shared.settings.timeouts.memory);
-        upload.announce(expected_size, message_peak(expected_size));
+        upload.announce(expected_size, peak(expected_size));
         MessageBuffer {
             upload: Ok(upload),
             expected_size,
             size_max,
+            peak,
         }
     }
 
@@ -48,7 +57,7 @@ impl MessageBuffer {
             return Duration::ZERO;
         };
         if upload.received() + text.len() as u64 > self.expected_size {
-            upload.set_limit(self.size_max, message_peak(self.size_max));
+            upload.set_limit(self.size_max, (self.peak)(self.size_max));
         }
         let waited_before = upload.waited();
         let pushed = upload.push(text).await;
@@ -67,7 +76,7 @@ impl MessageBuffer {
     /// Returns the octets, once there is memory for their delivery.
     pub(crate) async fn finish(self) -> Result<(Vec<u8>, Reservation), OutOfMemory> {
         let upload = self.upload?;
-        let peak = message_peak(upload.received());
+        let peak = (self.peak)(upload.received());
         let (octets, (), memory) = upload.finish(peak).await?;
         Ok((octets, memory))
     }

@@ -17,6 +17,7 @@ use mailrook_sender::{
 use mailrook_sieve_delivery::{SieveDelivery, SieveDependencies};
 use mailrook_sieve_store::SieveStore;
 use mailrook_smtp_server::{DomainSigners, QueuedMailJournal, SieveOutbound};
+use mailrook_store_api::Mailstore;
 use mailrook_store_client::StoreClient;
 use mailrook_supervisor::supervise;
 use mailrook_types::StoreClientId;
@@ -115,6 +116,7 @@ impl OutgoingMail {
             Arc::clone(&store) as _,
             Some(Arc::clone(&signers) as _),
             config.hostname.clone(),
+            client.memory_pool().clone(),
         )));
         settings.dsn_signer = Some(signers);
         Ok(OutgoingMail {

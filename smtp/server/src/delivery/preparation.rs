@@ -43,7 +43,6 @@ pub(super) struct JudgedMessage {
     mail: MailCommand,
     rcpts: Vec<AcceptedRecipient>,
     octets: Bytes,
-    memory: Reservation,
     /// Recipients that were excluded because of a loop or a rule, with their replies.
     pub(super) looping: Vec<(usize, SmtpReply)>,
     /// Destinations that access rules put on hold.
@@ -107,7 +106,6 @@ pub(super) async fn judge(
     filter: &mut GuardedFilterSession,
     transaction: MailTransaction,
     octets: Bytes,
-    memory: Reservation,
     discards: &mut Discards,
 ) -> Result<Option<JudgedMessage>, SmtpReply> {
     let trace = &context.trace;
@@ -173,7 +171,6 @@ pub(super) async fn judge(
         mail,
         rcpts,
         octets,
-        memory,
         looping,
         held,
         rule_index,
@@ -187,6 +184,7 @@ pub(super) async fn judge(
 pub(super) async fn prepare(
     context: &DeliveryContext<'_>,
     judged: JudgedMessage,
+    memory: Reservation,
     held: &mut HeldDestinations,
     discards: &mut Discards,
 ) -> Result<PreparedDelivery, SmtpReply> {
@@ -194,7 +192,6 @@ pub(super) async fn prepare(
         mut mail,
         mut rcpts,
         octets,
-        memory,
         looping: _,
         held: _,
         rule_index,

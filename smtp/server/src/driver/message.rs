@@ -168,7 +168,9 @@ impl SessionDriver {
         };
         if let Some(transaction) = &mut self.transaction {
             let size = transaction.mail.size;
-            transaction.body = Some(MessageBuffer::new(&self.shared, owner, size));
+            let journals = transaction.journals.as_ref();
+            let is_copied = self.filter.has_hooks() || journals.is_some_and(|all| !all.is_empty());
+            transaction.body = Some(MessageBuffer::new(&self.shared, owner, size, is_copied));
         }
         let replies_len = self.session.output().len();
         self.session.accept();

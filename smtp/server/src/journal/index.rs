@@ -90,7 +90,7 @@ impl JournalIndex {
         JournalIndex(index)
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 

@@ -52,7 +52,7 @@ const DEPTH_MAX: u32 = 3;
 /// Number of reports that are built at once. Each holds a copy of the message.
 const CONCURRENT_REPORTS_MAX: usize = 4;
 
-/// Size above which a message's reports are built one at a time. The memory pool omits them.
+/// Size above which a message's reports are built one at a time. Its reservation covers one.
 const CONCURRENT_LEN_MAX: usize = 256 << 10;
 
 /// Message as it was received, before any filter or rule has changed it or its recipients.

@@ -8,15 +8,15 @@ use bytes::Bytes;
 use mailrook_sender::{BodyReadError, DeliveryAttempt, QueueJournal};
 use mailrook_store_api::{
     AccountDirectory, MailQueue, StoreError, StoreFuture,
+    budget::{MemoryPool, MemoryUse, ResourceOwner},
     meta::{AccountRecord, PolicySubject, RecipientResolution},
     restored_accounts::current_account,
     shard::{ClaimedDeliveryJob, DeduplicationKey, QueuedMessageOrigin, QueuedRecipient},
 };
-use mailrook_types::{Address, BlobHash, Domain, Timestamp};
-use tokio::sync::Semaphore;
+use mailrook_types::{Address, BlobHash, Domain, Timestamp, message_memory::copied_message_peak};
 
 use super::{
-    CONCURRENT_REPORTS_MAX, JournalCache, JournalIndex,
+    JournalCache, JournalIndex,
     envelope::{FinalRecipient, JournalEnvelope, RecipientKind},
     report::ReportSource,
     writer::{DueReport, ReportWriter, due_reports, note_queued, stems_from_report},
@@ -30,8 +30,7 @@ pub struct QueuedMailJournal {
     signers: Option<Arc<dyn SignerLookup>>,
     hostname: Domain,
     journals: JournalCache,
-    /// Limits the number of messages that are in memory at once.
-    writing: Semaphore,
+    memory: MemoryPool,
 }
 
 impl QueuedMailJournal {
@@ -41,6 +40,7 @@ impl QueuedMailJournal {
         queue: Arc<dyn MailQueue>,
         signers: Option<Arc<dyn SignerLookup>>,
         hostname: Domain,
+        memory: MemoryPool,
     ) -> QueuedMailJournal {
         QueuedMailJournal {
             directory,
@@ -48,7 +48,7 @@ impl QueuedMailJournal {
             signers,
             hostname,
             journals: JournalCache::new(JournalIndex::new),
-            writing: Semaphore::new(CONCURRENT_REPORTS_MAX),
+            memory,
         }
     }
 
@@ -156,7 +156,10 @@ impl QueuedMailJournal {
         envelope: &JournalEnvelope,
         due: &[DueReport],
     ) -> Result<(), StoreError> {
-        let _writing = self.writing.acquire().await;
+        let sender = attempt.job.envelope.account;
+        let owner = sender.map_or(ResourceOwner::Server, |id| ResourceOwner::Account(id.0));
+        let peak = copied_message_peak(attempt.job.size.into());
+        let _memory = self.memory.reserve(MemoryUse::Queue, owner, peak).await?;
         let original = match attempt.body.read_head(usize::MAX).await {
             Ok(original) => Bytes::from(original),
             Err(BodyReadError::Store(error)) => return Err(error),

@@ -158,6 +158,7 @@ impl ReportWriter<'_> {
                 false => original,
             };
             let octets = opening.attach(&original);
+            drop(original);
             let signatures = signer.map(|signer| signer.dkim_signature(b"", &octets));
             let message = PreparedMessage::new(&octets)?;
             Ok((message, signatures.unwrap_or_default(), !octets.is_ascii()))

@@ -7,11 +7,15 @@ use mailrook_smtp_proto::SmtpServiceKind;
 use mailrook_store_api::{
     Mailstore,
     budget::{MemoryUse, ResourceOwner},
+    meta::PolicySubject,
 };
 use mailrook_types::message_memory::message_peak;
 use tokio::time::{Instant, sleep};
 
-use super::rig::{CLIENT, Client, Rig};
+use super::{
+    journal::add_journal,
+    rig::{CLIENT, Client, Rig},
+};
 
 const SIZE_MAX: u64 = 64_000;
 const POOL: u64 = 2 * message_peak(SIZE_MAX);
@@ -98,4 +102,27 @@ async fn waiting_for_memory_does_not_time_out_the_client() {
     drop(all);
     sleep(SECOND).await;
     client.talk("C: .\nS: 250").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn journaled_message_waits_for_the_memory_of_its_report() {
+    for is_journaled in [false, true] {
+        let rig = Rig::open().await;
+        if is_journaled {
+            add_journal(&rig, PolicySubject::Site, "in@archive.test").await;
+        }
+        let pool = rig.twin.memory_pool();
+        pool.set_total(POOL);
+        // Leaves room for four times the message.
+        let bytes = POOL / 4 * 3 - 4 * 30_000;
+        let held = pool
+            .try_reserve(MemoryUse::Queue, ResourceOwner::Server, bytes)
+            .unwrap();
+        let mut client = begin_data(&rig, CLIENT, " SIZE=30000").await;
+        client.send(&text(30_000)).await;
+        sleep(SECOND).await;
+        assert_eq!(pool.usage().waiting, u64::from(is_journaled));
+        drop(held);
+        client.talk("C: .\nS: 250").await;
+    }
 }

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use mailrook_sender::{LocalTransport, QueueRunner, QueueRunnerSettings, ReturnPaths};
 use mailrook_store_api::{
-    MailQueue, StoreError, decompress_chunk,
+    MailQueue, Mailstore, StoreError, decompress_chunk,
     shard::{JobHold, QueuedDsnNotify, QueuedEnvelope, QueuedRecipient},
 };
 use mailrook_types::{Domain, ShardId, StoreClientId};
@@ -97,7 +97,8 @@ impl Rig {
         let hostname = Domain::parse("mx.example.test").unwrap();
         let mut settings = QueueRunnerSettings::new(hostname.clone());
         let (directory, queue) = (Arc::clone(&store), Arc::clone(&store));
-        let journal = crate::QueuedMailJournal::new(directory, queue, None, hostname);
+        let memory = self.twin.memory_pool().clone();
+        let journal = crate::QueuedMailJournal::new(directory, queue, None, hostname, memory);
         settings.journal = Some(Arc::new(journal));
         settings.return_paths = return_paths;
         QueueRunner::start(store, Arc::new(courier), StoreClientId(100), settings)

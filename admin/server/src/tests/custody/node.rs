@@ -122,6 +122,7 @@ impl Node {
             store.clone(),
             Some(signers.clone()),
             hostname(),
+            Default::default(),
         );
         let settings = QueueRunnerSettings {
             tracer: tracer.clone(),
