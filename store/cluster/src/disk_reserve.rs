@@ -80,12 +80,26 @@ pub(crate) struct DiskReserve {
     is_below_reserve: AtomicBool,
     /// Number of writes that are blocked on disk space.
     waiting_writes: AtomicUsize,
+    /// Total size of all [`SpaceClaim`]s.
+    claimed_bytes: Mutex<u64>,
     stopped: Mutex<bool>,
     stopping: Condvar,
     /// Memory budget for replicated entries, with one permit per KiB. A rejoining node receives
     /// entries as fast as its peers can read them.
     incoming_entries: Arc<Semaphore>,
     pub(crate) unfreed: UnfreedLedger,
+}
+
+/// Disk space that is promised to the copy of a replica until this is dropped.
+pub(crate) struct SpaceClaim<'a> {
+    reserve: &'a DiskReserve,
+    bytes: u64,
+}
+
+impl Drop for SpaceClaim<'_> {
+    fn drop(&mut self) {
+        *self.reserve.claimed_bytes.lock() -= self.bytes;
+    }
 }
 
 /// Marks a write as blocked on disk space until it is dropped.
@@ -124,6 +138,7 @@ impl DiskReserve {
             free_bytes: AtomicU64::new(0),
             is_below_reserve: AtomicBool::new(false),
             waiting_writes: AtomicUsize::new(0),
+            claimed_bytes: Mutex::new(0),
             stopped: Mutex::new(false),
             stopping: Condvar::new(),
             unfreed: UnfreedLedger::default(),
@@ -223,6 +238,27 @@ impl DiskReserve {
             return Err(self.disk_full_error(self.free_bytes()));
         }
         Ok(())
+    }
+
+    /// Claims space for the copy of a replica. Together, copies leave a quarter of the reserve for
+    /// new mail, in addition to the reserve.
+    pub(crate) fn claim_for_copy(&self, bytes: u64) -> io::Result<SpaceClaim<'_>> {
+        let mut claimed = self.claimed_bytes.lock();
+        let kept = self.reserve_bytes.saturating_add(self.reserve_bytes / 4);
+        let lacking = kept
+            .saturating_add(*claimed + bytes)
+            .saturating_sub(self.free_bytes());
+        if bytes > 0 && lacking > 0 {
+            return Err(io::Error::other(format!(
+                "the copy would fill the disk: add {} MiB of space, or drain this node",
+                lacking.div_ceil(1 << 20)
+            )));
+        }
+        *claimed += bytes;
+        Ok(SpaceClaim {
+            reserve: self,
+            bytes,
+        })
     }
 
     /// Waits for a memory permit for `bytes` of log entries. The permit must be held for as long as
@@ -413,5 +449,15 @@ mod tests {
         reserve.check_command(1, || false).unwrap();
         reserve.stop_waiting();
         assert!(!reserve.sleep_until_retry(std::time::Duration::from_secs(60)));
+    }
+
+    #[test]
+    fn concurrent_copies_share_the_spare_space() {
+        let free = Arc::new(AtomicU64::new(2000));
+        let reserve = DiskReserve::new(Box::new(Fake(free)), 800).unwrap();
+        let first = reserve.claim_for_copy(600).unwrap();
+        assert!(reserve.claim_for_copy(401).is_err());
+        drop(first);
+        assert!(reserve.claim_for_copy(1000).is_ok());
     }
 }

@@ -412,3 +412,36 @@ async fn log_only_replica_that_cannot_be_rebuilt_stops_at_the_log_limit() {
     assert!(node.has_quarantined_files().unwrap());
     scrubbers.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
+async fn learner_refuses_a_copy_that_would_fill_its_disk() {
+    let options = |options: &mut NodeOptions| {
+        short_log(options);
+        options.disk_reserve_bytes = 1_000;
+    };
+    let cluster = Cluster::new(1, options).await;
+    let leader = cluster.leader(ONE).await;
+    let id = cluster.other_than(leader);
+    let node = &cluster.nodes[&id];
+    cluster.set_free_bytes(id, 1 << 20);
+    for key in 0..25 {
+        cluster.put(ONE, key, &content(key)).await;
+    }
+    let group = cluster.group(leader, ONE);
+    wait_until("compaction", || group.status().purged_index > 4).await;
+    wait_until("a sample", || node.status().disk_free_bytes == 1 << 20).await;
+    let position = cluster.commit_position(ONE).await;
+    node.add_replica(ONE, position).await.unwrap();
+    cluster.nodes[&leader].add_learner(ONE, id).await.unwrap();
+    let error = || {
+        node.status()
+            .catch_ups
+            .pop()
+            .and_then(|status| status.last_error)
+    };
+    let is_refused = || error().is_some_and(|error| error.contains("would fill the disk"));
+    wait_until("the refusal", is_refused).await;
+    cluster.set_free_bytes(id, u64::MAX);
+    cluster.wait_for_value(ONE, 24, &content(24)).await;
+}

@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     GroupError,
+    disk_reserve::SpaceClaim,
     group::raft::{raft_group::RaftGroup, types::LogId, wire::WireVote},
     simulation::run_blocking,
     state::{StagingBase, StateStore, folder_bytes, state_size},
@@ -119,6 +120,13 @@ impl RaftGroup {
         if meta.last_log_id > self.state.applied().log_id {
             let state = Arc::clone(&self.state);
             let own_bytes = run_blocking(move || folder_bytes(&state.current_folder()?)).await??;
+            let (own, members) = (self.network.node_id().0, meta.last_membership.membership());
+            let is_voter = members.voter_ids().any(|id| id == own);
+            // A quorum may need a voter, and a full disk has its own rules.
+            let _claim = match is_voter || self.shard == ShardId::META || self.reserve.is_full() {
+                true => None,
+                false => Some(self.claim_space(own_bytes, offer.size.bytes).await?),
+            };
             let filled = self.fill_staging(&offer, own_bytes, channel).await;
             if filled.as_ref().is_err_and(is_out_of_space) {
                 self.catch_up.set_shortage(SpaceShortage {
@@ -134,13 +142,25 @@ impl RaftGroup {
             .await
     }
 
+    /// Claims the space that a learner still needs, so that its copy stops no other shard's mail.
+    async fn claim_space(&self, own_bytes: u64, leader_bytes: u64) -> io::Result<SpaceClaim<'_>> {
+        let present_bytes = own_bytes.max(self.staged_bytes().await?);
+        self.reserve
+            .claim_for_copy(leader_bytes.saturating_sub(present_bytes))
+    }
+
+    async fn staged_bytes(&self) -> io::Result<u64> {
+        let folder = self.state.staging_folder();
+        let bytes = run_blocking(move || folder_bytes(&folder).unwrap_or(0)).await?;
+        Ok(bytes)
+    }
+
     /// Deletes the staging store when the leader's state becomes smaller, and again each time that
     /// state shrinks by a tenth. Mail that has since been deleted may occupy space that the next
     /// attempt needs.
     async fn discard_outgrown_staging(&self, own_bytes: u64, leader_bytes: u64) -> io::Result<()> {
         let before = self.leader_bytes_at_discard.load(Ordering::Relaxed);
-        let folder = self.state.staging_folder();
-        let staged_bytes = run_blocking(move || folder_bytes(&folder).unwrap_or(0)).await?;
+        let staged_bytes = self.staged_bytes().await?;
         if leader_bytes >= own_bytes.max(staged_bytes).min(before - before / 10) {
             return Ok(());
         }
