@@ -48,6 +48,8 @@ pub(crate) struct AccountLoadTracker {
     counts: Mutex<HashMap<AccountId, DecayingCount>>,
     /// Last request of the two accounts that were active last, the later one first.
     latest: Mutex<[Option<(AccountId, Instant)>; 2]>,
+    /// Last request of another node to a local shard. Its account is not decoded.
+    peer_request_at: Mutex<Option<Instant>>,
 }
 
 /// Decaying number of requests, as of the moment `at`.
@@ -79,6 +81,16 @@ impl AccountLoadTracker {
     pub(crate) fn is_alone(&self, account: AccountId, span: Duration) -> bool {
         let latest = *self.latest.lock();
         (latest.into_iter().flatten()).all(|(active, at)| active == account || at.elapsed() >= span)
+    }
+
+    pub(crate) fn record_peer_request(&self) {
+        *self.peer_request_at.lock() = Some(Instant::now());
+    }
+
+    /// True if no other node has made a request within `span`.
+    pub(crate) fn are_peers_quiet(&self, span: Duration) -> bool {
+        let last = *self.peer_request_at.lock();
+        last.is_none_or(|at| at.elapsed() >= span)
     }
 
     fn record_activity(&self, account: AccountId, now: Instant) {
@@ -232,5 +244,15 @@ mod tests {
         tokio::time::advance(span).await;
         loads.record_request(AccountId(1), HERE, 0);
         assert_eq!(alone(), [true, false]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn request_of_a_peer_interrupts_the_quiet() {
+        let (loads, span) = (AccountLoadTracker::default(), Duration::from_secs(1));
+        assert!(loads.are_peers_quiet(span));
+        loads.record_peer_request();
+        assert!(!loads.are_peers_quiet(span));
+        tokio::time::advance(span).await;
+        assert!(loads.are_peers_quiet(span));
     }
 }

@@ -36,6 +36,9 @@ const POOL_WAIT_MAX: Duration = Duration::from_millis(50);
 /// Time without requests of other accounts after which a download may use [`SpareCores`].
 const QUIET_TIME_MIN: Duration = Duration::from_secs(1);
 
+/// The same for requests of other nodes. It is shorter, because idle nodes run background jobs too.
+const PEER_QUIET_TIME_MIN: Duration = Duration::from_millis(100);
+
 /// Cores outside the bulk pool. Each is lent for one batch, so other accounts soon have them back.
 pub(crate) struct SpareCores(Arc<Semaphore>);
 
@@ -161,13 +164,12 @@ impl Batch {
         }
     }
 
-    /// Takes a spare core if nobody else needs it. A replica with peers also works for their
-    /// sessions, which this process does not count.
+    /// Takes a spare core if nobody else needs it.
     fn borrow_spare_core(&self) -> Option<OwnedSemaphorePermit> {
         let inner = &self.client.inner;
         let is_idle = !self.slots.is_disk_bound()
             && inner.loads.is_alone(self.account, QUIET_TIME_MIN)
-            && self.replica.status().voters.len() == 1;
+            && inner.loads.are_peers_quiet(PEER_QUIET_TIME_MIN);
         if !is_idle {
             return None;
         }

@@ -37,6 +37,9 @@ impl StoreClient {
             let leader = self.inner.groups.remote_leader(shard).map(|node| node.0);
             return Err(GroupFailure::NotLeader { leader });
         };
+        if shard != ShardId::META {
+            self.inner.loads.record_peer_request();
+        }
         match kind {
             StoreRequestKind::Propose => Ok(group.propose(body).await?),
             StoreRequestKind::Time if body == BUSY_PROBE => match group.is_busy() {
