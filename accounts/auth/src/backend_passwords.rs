@@ -5,7 +5,7 @@ use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use mailrook_sasl::Password;
 use mailrook_store_api::{
-    AccountDirectory,
+    AccountDirectory, SharedTables,
     meta::{BackendRecord, ExternalHome},
 };
 use mailrook_types::Address;
@@ -43,15 +43,21 @@ pub trait BackendPasswordChecker: Send + Sync + 'static {
 /// Back-end password checker with a timeout and a concurrency limit.
 pub(crate) struct BackendPasswords {
     checker: Arc<dyn BackendPasswordChecker>,
+    /// Tables with the login history.
+    pub(crate) tables: Arc<dyn SharedTables>,
     slots: Semaphore,
     /// Time of the last check of each correct password. Guesses add no entry.
     checked_at: Mutex<HashMap<PasswordKey, Instant>>,
 }
 
 impl BackendPasswords {
-    pub(crate) fn new(checker: Arc<dyn BackendPasswordChecker>) -> BackendPasswords {
+    pub(crate) fn new(
+        checker: Arc<dyn BackendPasswordChecker>,
+        tables: Arc<dyn SharedTables>,
+    ) -> BackendPasswords {
         BackendPasswords {
             checker,
+            tables,
             slots: Semaphore::new(CHECKS_MAX),
             checked_at: Mutex::default(),
         }

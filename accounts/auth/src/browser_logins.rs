@@ -596,6 +596,13 @@ impl BrowserLogins {
     ) -> Result<Vec<String>, AccountChangeError> {
         self.require_proof(user, proof).await?;
         let (directory, tables) = (&*self.directory, &*self.tables);
+        if !self.logins.config.admin_self_enrolment
+            && second_factor::is_administrator(directory, user.account).await?
+        {
+            let why = "administrators cannot turn on their own second factor: ask a site \
+                       administrator to run `mailrook admin second-factor`";
+            return Err(AccountChangeError::Refused(why.to_owned()));
+        }
         let key = second_factor::confirm_key(directory, tables, user.account, key, code).await?;
         // Terminate the other sessions twice: first while a failure can still be returned, and
         // again afterwards for concurrent logins. Once the factor is enabled, the user must get the

@@ -518,7 +518,7 @@ async fn old_session_needs_the_password_for_new_credentials() {
 }
 
 #[tokio::test]
-async fn administrators_password_alone_enrols_no_second_factor() {
+async fn administrator_enrols_a_second_factor_unless_the_site_forbids_it() {
     use mailrook_store_api::{
         meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject},
         policies,
@@ -536,8 +536,11 @@ async fn administrators_password_alone_enrols_no_second_factor() {
     stored.unwrap().unwrap();
     let key = front.logins.new_totp_key(&user).unwrap().text;
     let code = totp::present_code(&totp::parse_key(&key).unwrap(), Timestamp::now());
-    let enrolled = front
-        .logins
-        .turn_on_second_factor(&user, &key, &code, FRESH);
+    let mut strict = front.services.clone();
+    Arc::make_mut(&mut strict.config).admin_self_enrolment = false;
+    let store = Arc::new(cluster.clone());
+    let strict = BrowserLogins::new(strict, store.clone(), store, Arc::default());
+    let enrolled = strict.turn_on_second_factor(&user, &key, &code, FRESH);
     assert!(refusal(enrolled.await).contains("mailrook admin second-factor"));
+    front.turn_on_second_factor(&user).await;
 }

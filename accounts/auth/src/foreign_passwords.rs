@@ -12,7 +12,7 @@ use std::{
 
 use mailrook_net::BlockingPool;
 use mailrook_store_api::{
-    AccountDirectory, DirectoryCalls, StoreError,
+    AccountDirectory, DirectoryCalls, SharedTables, StoreError,
     meta::meta_query,
     shared_state::{Codec, Setting},
 };
@@ -52,11 +52,12 @@ impl ForeignPasswords {
     /// hashes that need much memory in `memory_hard_hashing`.
     pub fn new(
         checker: Arc<dyn BackendPasswordChecker>,
+        tables: Arc<dyn SharedTables>,
         memory_hard_hashing: BlockingPool,
     ) -> ForeignPasswords {
         ForeignPasswords {
             memory_hard_hashing: Some(memory_hard_hashing),
-            backends: Some(BackendPasswords::new(checker)),
+            backends: Some(BackendPasswords::new(checker, tables)),
             ..ForeignPasswords::default()
         }
     }

@@ -18,8 +18,8 @@ use mailrook_sasl::{
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
     meta::{
-        AccountHome, AccountRecord, BackendCredentials, Credential, CredentialScope, ExternalHome,
-        ForeignPassword, LoginAccount, LoginTarget, NewAccount, inherited_verifier, meta_command,
+        AccountHome, AccountRecord, Credential, CredentialScope, ExternalHome, ForeignPassword,
+        LoginAccount, LoginTarget, NewAccount, inherited_verifier, meta_command,
     },
 };
 use mailrook_types::{Address, Feature};
@@ -30,12 +30,13 @@ use crate::{
     backend_passwords::PasswordKey,
     directory_reads::feature_level,
     login::{log_unavailable, needs_second_factor, passwords_for_scope},
+    login_history::was_accepted_at,
     password_changes::renew_password,
     pending_conversions::Conversion,
     stored_passwords::salt_of,
 };
 
-/// Timeout for writing the hashed password. After a timeout, the next login tries again.
+/// Timeout for a request to the store. After a timeout, a later login tries again.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Login with a plaintext password that may have come from another server.
@@ -69,6 +70,9 @@ pub async fn learn_password(
 ) -> Option<Box<AccountRecord>> {
     let scope = CredentialScope::Imap;
     let (_, known) = inherited_password(record, scope)?;
+    if let Some(home) = record.home.external() {
+        logins.history.record_acceptance(record.id, &home.backend);
+    }
     if known.foreign().is_none() {
         let verifiers = passwords_for_scope(record, scope).map(|(verifiers, _)| verifiers);
         let no_salt = PasswordSalt::from_bytes([0; 16]);
@@ -128,6 +132,11 @@ impl InheritedLogin<'_> {
         };
         if !is_correct && let Some(home) = authority {
             is_correct = self.is_accepted_at(home, &record.address).await?;
+            if is_correct {
+                self.logins
+                    .history
+                    .record_acceptance(record.id, &home.backend);
+            }
         }
         if !is_correct {
             return Ok(None);
@@ -170,6 +179,9 @@ impl InheritedLogin<'_> {
             // After a refusal, the lookup below decides.
             if let Ok(record) = directory.write(add).await.map_err(unavailable)? {
                 tracing::info!(account = %record.address, backend = home.backend, "added an account for a user of a back end");
+                self.logins
+                    .history
+                    .record_acceptance(record.id, &home.backend);
             }
             accepted_at = Some(home);
         } else if target == LoginTarget::Unknown {
@@ -196,7 +208,8 @@ impl InheritedLogin<'_> {
     }
 
     /// True if the account's back end now refuses this password, which matches the inherited one.
-    /// An outage of the back end revokes nothing.
+    /// An outage revokes nothing. Nor does a back end that has never accepted the account's
+    /// password, which may be a new one, or only for sending.
     pub(crate) async fn is_revoked(&self, record: &AccountRecord) -> Result<bool, LoginFailure> {
         let backends = self.logins.foreign_passwords.backends.as_ref();
         let (Some(home), Some(backends)) = (record.home.external(), backends) else {
@@ -208,23 +221,17 @@ impl InheritedLogin<'_> {
         }
         let backend = self.directory.backend(&home.backend).await;
         let backend = backend.map_err(|error| log_unavailable(&error))?;
-        // Providers that need OAuth refuse every account password.
-        let checks_passwords = backend.is_some_and(|known| {
-            known.backend.takes_logins()
-                && matches!(
-                    known.backend.credentials,
-                    None | Some(BackendCredentials::Master { .. })
-                )
-        });
-        if !checks_passwords {
+        if !backend.is_some_and(|known| known.backend.takes_logins()) {
             return Ok(false);
         }
-        let verdict = self.is_accepted_at(home, &record.address).await;
-        if verdict.is_err() {
+        let was_accepted = was_accepted_at(&*backends.tables, record.id, &home.backend);
+        let is_revoked = matches!(timeout(STORE_TIMEOUT, was_accepted).await, Ok(Ok(true)))
+            && self.is_accepted_at(home, &record.address).await == Ok(false);
+        if !is_revoked {
             // A back end that hangs must not delay every login.
             backends.postpone_recheck(key);
         }
-        Ok(verdict == Ok(false))
+        Ok(is_revoked)
     }
 
     fn key(&self, address: &Address) -> PasswordKey {

@@ -13,8 +13,8 @@ use mailrook_sasl::{ChannelBindings, Password};
 use mailrook_store_api::{
     AccountDirectory,
     meta::{
-        AccountHome, AccountRecord, Backend, BackendCredentials, BackendEndpoint, BackendRecord,
-        BackendSecret, BackendTls, Credential,
+        AccountHome, AccountRecord, Backend, BackendEndpoint, BackendRecord, BackendTls,
+        Credential,
         CredentialScope::{self, Browser, Imap, Jmap, Pop3, Smtp},
         ExternalHome, MetaCommand, MetaReply, NewAccount,
     },
@@ -127,6 +127,7 @@ impl Site {
         let services = LoginServices {
             foreign_passwords: Arc::new(ForeignPasswords::new(
                 Arc::new(old.clone()),
+                Arc::new(cluster.clone()),
                 BlockingPool::new(1, 10),
             )),
             config: Arc::new(LoginConfig {
@@ -332,7 +333,11 @@ async fn only_memory_hard_hashes_use_the_narrow_pool() {
         let hash = format!("{{ARGON2ID}}$argon2id$v=19$m={kib},t=1,p=1$c29tZXNhbHQ${digest}");
         let credential = import_hash("main", &hash).unwrap();
         let mut site = Site::with_ann(Some(credential), AccountHome::Here).await;
-        let passwords = ForeignPasswords::new(Arc::new(site.old.clone()), narrow.clone());
+        let passwords = ForeignPasswords::new(
+            Arc::new(site.old.clone()),
+            Arc::new(site.cluster.clone()),
+            narrow.clone(),
+        );
         site.services.foreign_passwords = Arc::new(passwords);
         assert_eq!(site.log_in(Imap, "wrong").await, Err(failure));
     }
@@ -463,6 +468,12 @@ async fn submission_asks_the_back_end_once_and_follows_its_changes() {
 #[tokio::test]
 async fn submission_refuses_a_stored_password_that_the_back_end_has_revoked() {
     let site = Site::with_ann(import_hash("main", HASH).ok(), at_old()).await;
+    let (ann, password) = (
+        site.ann().await,
+        Password::prepare("ﬁle".as_bytes()).unwrap(),
+    );
+    learn_password(&ann, &password, None, &site.services, &site.cluster).await;
+    site.services.history.write(&site.cluster).await.unwrap();
     for (at_backend, expected, checks) in [
         (Some("changed"), Err(Credentials), 2),
         (Some("ﬁle"), Ok(()), 3),
@@ -481,20 +492,10 @@ async fn submission_refuses_a_stored_password_that_the_back_end_has_revoked() {
 }
 
 #[tokio::test]
-async fn oauth_provider_revokes_no_imported_password() {
+async fn back_end_revokes_no_password_that_it_never_accepted() {
     let site = Site::with_ann(import_hash("main", HASH).ok(), at_old()).await;
-    let mut record = site.cluster.backend("old").await.unwrap().unwrap();
-    record.backend.credentials = Some(BackendCredentials::OAuthClient {
-        token_url: "https://old.test/token".to_owned(),
-        client_id: "id".to_owned(),
-        client_secret: BackendSecret::new("secret"),
-    });
-    let put = MetaCommand::PutBackend {
-        backend: Box::new(record.backend),
-        epoch_before: record.epoch,
-    };
-    change(&site.cluster, put).await;
     assert_eq!(site.log_in(Smtp, "ﬁle").await, Ok(()));
+    assert_eq!(site.checks(), 0);
 }
 
 #[tokio::test]

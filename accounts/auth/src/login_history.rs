@@ -36,6 +36,8 @@ use crate::LOG_INTERVAL;
 
 /// Protocol names under which logins are recorded.
 const PROTOCOLS: [&str; 6] = ["imap", "pop3", "smtp", "jmap", "web", "managesieve"];
+/// Name, in place of a protocol, of the row with the last back end that accepted a password.
+const BACKEND_ROW: &str = "backend";
 /// Minimum interval between two recorded logins of one account, protocol and client. A JMAP client
 /// logs in with every request.
 const RECORD_INTERVAL: Duration = Duration::from_secs(15 * 60);
@@ -124,6 +126,11 @@ impl LoginHistory {
         let record = LoginRecord::new(protocol, client, credential());
         state.logins.insert(key, record);
         self.noted.notify_one();
+    }
+
+    /// Records that a back end has accepted the account's password.
+    pub(crate) fn record_acceptance(&self, account: AccountId, backend: &str) {
+        self.record_login(account, BACKEND_ROW, None, || backend.to_owned());
     }
 
     /// Records a failed login with its cause.
@@ -224,6 +231,16 @@ pub async fn account_logins(
     let mut failed = read_row(tables, row_key(account, "")).await?;
     add_failures(&mut failed, &[]);
     Ok(AccountLogins { last, failed })
+}
+
+/// True if this is the last back end that has accepted the account's password.
+pub(crate) async fn was_accepted_at(
+    tables: &dyn SharedTables,
+    account: AccountId,
+    backend: &str,
+) -> Result<bool, StoreError> {
+    let row = read_row(tables, row_key(account, BACKEND_ROW)).await?;
+    Ok(row.iter().any(|login| login.detail == backend))
 }
 
 async fn read_row(tables: &dyn SharedTables, key: Vec<u8>) -> Result<Vec<LoginRecord>, StoreError> {

@@ -145,19 +145,13 @@ pub(crate) async fn confirm_key(
             "the second factor is already on: turn it off first",
         ));
     }
-    // Otherwise the password alone would open the console.
-    if is_administrator(directory, account).await? {
-        return Err(refused(
-            "administrators cannot turn on their own second factor: ask a site administrator to \
-             run `mailrook admin second-factor`",
-        ));
-    }
     // The time step may already have been used with a key that has since been disabled.
     use_step(tables, account, step).await?;
     Ok(key)
 }
 
-async fn is_administrator(
+/// True if the account has any administrative role.
+pub(crate) async fn is_administrator(
     directory: &dyn AccountDirectory,
     account: AccountId,
 ) -> Result<bool, StoreError> {

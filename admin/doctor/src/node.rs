@@ -85,7 +85,10 @@ pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
     }
     if let Some(summary) = &status.migrations {
         notes.subsystem(Subsystem::Migration, |notes| {
-            super::migrations::judge(notes, summary)
+            super::migrations::judge(notes, summary);
+            if let Some(upgrade) = &status.upgrade {
+                super::migrations::judge_versions(notes, summary, upgrade);
+            }
         });
     }
     if let Some(sync) = &status.account_sync {

@@ -4,6 +4,7 @@ mod address_changes;
 mod address_holds;
 mod disabled_forwardings;
 mod domain_rename;
+mod former_addresses;
 mod forwarding_sweep;
 mod forwardings;
 mod masters;

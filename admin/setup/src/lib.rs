@@ -466,6 +466,10 @@ impl Setup<'_> {
             None => None,
         };
         if let Some(address) = console {
+            // A joining node has the cluster's choice.
+            if self.token.is_none() {
+                planned.text = console::without_self_enrolment(&planned.text);
+            }
             self.add_console(&mut planned, &address)?;
         }
         self.check_variables(&planned.config)?;

@@ -196,9 +196,10 @@ impl PolicyTransfer<'_> {
             return Ok(());
         }
         // An existing alias keeps the targets that were chosen, and what the sync derived for it.
+        // A former address may have been released.
         if matches!(
             key.kind,
-            PolicyKind::DEFAULT_ALIAS | PolicyKind::NESTED_SENDERS
+            PolicyKind::DEFAULT_ALIAS | PolicyKind::NESTED_SENDERS | PolicyKind::FORMER_ADDRESS
         ) && !is_recreated
         {
             return Ok(());
@@ -337,6 +338,7 @@ fn describe(kind: PolicyKind, name: &str, subjects: &[&str]) -> String {
         PolicyKind::NAMESPACES => "namespace setting",
         PolicyKind::SCRIPT_NAMES => "shared folder names in the scripts",
         PolicyKind::DISPLAY_NAME => "display name",
+        PolicyKind::FORMER_ADDRESS => "former address",
         PolicyKind::DISABLEMENT => "disabled state",
         PolicyKind::DOMAIN_LIMITS => "limits",
         PolicyKind::DOMAIN_SUSPENSION => "suspension",

@@ -135,6 +135,8 @@ settings! {
         /// Time without a visit after which the webmail signs out a user who chose to stay signed
         /// in.
         webmail_stay_signed_in: TimeSpan = "30d", span("1h", "400d"), agree(Web);
+        /// Lets administrators enrol a second factor in the webmail, with only their password.
+        admin_self_enrolment: bool = true, boolean, agree(Web);
     }
 }
 

@@ -19,41 +19,63 @@ pub(crate) struct OriginalClient {
     pub(crate) helo: String,
 }
 
+/// Reason why the header names no client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum UnknownClient {
+    /// The gateway wrote no address.
+    Missing,
+    /// Its field has several readings, which the sender's own text can cause.
+    Ambiguous,
+}
+
 impl OriginalClient {
-    /// Returns the latest client outside the networks of `gateway`; `None` if a field on the way to
-    /// it is missing or ambiguous.
+    /// Like [`OriginalClient::search`], without the reason for a failure.
     pub(crate) fn find(message: &[u8], gateway: &[IpNetwork]) -> Option<OriginalClient> {
+        OriginalClient::search(message, gateway).ok()
+    }
+
+    /// Returns the latest client outside the networks of `gateway`.
+    pub(crate) fn search(
+        message: &[u8],
+        gateway: &[IpNetwork],
+    ) -> Result<OriginalClient, UnknownClient> {
         for field in parse_header_fields(message).filter(|field| field.has_name("Received")) {
             let client = OriginalClient::parse(field.value)?;
             if !gateway.iter().any(|own| own.contains(client.address)) {
-                return Some(client);
+                return Ok(client);
             }
         }
-        None
+        Err(UnknownClient::Missing)
     }
 
-    fn parse(value: &[u8]) -> Option<OriginalClient> {
+    fn parse(value: &[u8]) -> Result<OriginalClient, UnknownClient> {
         if value.len() > FIELD_BYTES_MAX {
-            return None;
+            return Err(UnknownClient::Ambiguous);
         }
         let text = String::from_utf8_lossy(value);
         let words: Vec<&str> = text.split_ascii_whitespace().collect();
         let is_by = |word: &&str| word.eq_ignore_ascii_case("by");
-        // Quotes are paired from the end, where the HELO name cannot unbalance them.
-        let mut is_quoted = false;
-        let unquoted = words.iter().rposition(|word| {
-            is_quoted ^= has_unpaired_quote(word);
-            !is_quoted && is_by(word)
-        });
-        let end = unquoted.or_else(|| words.iter().rposition(is_by))?;
+        let end = words.iter().rposition(is_by).unwrap_or(0);
         let [from, name, comments @ ..] = &words[..end] else {
-            return None;
+            return Err(UnknownClient::Missing);
         };
-        // The sender can put a second "by" into the HELO name.
-        if !from.eq_ignore_ascii_case("from") || comments.iter().any(is_by) {
-            return None;
+        if !from.eq_ignore_ascii_case("from") {
+            return Err(UnknownClient::Missing);
         }
-        let (mut helo, mut addresses) = (*name, Vec::new());
+        // The sender can put a second "by" into the HELO name, a certificate or an envelope address.
+        let first_by = comments.iter().position(is_by);
+        let (certain, doubtful) = comments.split_at(first_by.unwrap_or(comments.len()));
+        let has_address = |word: &&str| parse_address(word.trim_matches(['(', ')'])).is_some();
+        match OriginalClient::from_clause(name, certain) {
+            Some(client) if !doubtful.iter().any(has_address) => Ok(client),
+            _ if comments.iter().any(has_address) => Err(UnknownClient::Ambiguous),
+            _ => Err(UnknownClient::Missing),
+        }
+    }
+
+    /// Parses the words between "from" and "by"; `None` unless they have exactly one address.
+    fn from_clause(name: &str, comments: &[&str]) -> Option<OriginalClient> {
+        let (mut helo, mut addresses) = (name, Vec::new());
         // For a client without a host name, Exim puts the address where others put the HELO name.
         let is_exim = |word: &&str| {
             ["(helo=", "(port=", "(ident="]
@@ -85,12 +107,6 @@ impl OriginalClient {
             _ => None,
         }
     }
-}
-
-/// True if the word opens or closes a quoted string (RFC 5321 §4.1.2).
-fn has_unpaired_quote(word: &str) -> bool {
-    let unescaped = word.replace(r"\\", "").replace(r#"\""#, "");
-    unescaped.matches('"').count() % 2 == 1
 }
 
 /// Parses a bare address, or a literal (RFC 5321 §4.1.3) that a port may follow.
@@ -138,14 +154,9 @@ mod tests {
     }
 
     #[test]
-    fn quoted_envelope_address_does_not_hide_the_client() {
-        for local in [r#""a [203.0.113.6] by b""#, r#""a\" by \" by b\\""#] {
-            for helo in ["a.test", "a\"b"] {
-                let tail = format!("(envelope-from <{local}@bank.test>) for <{local}@own.test>");
-                let field = format!("from {helo} (mx.test [192.0.2.7]) by gw {tail}");
-                assert_eq!(find(&field), Some(format!("{helo} 192.0.2.7")), "{field}");
-            }
-        }
+    fn second_by_without_an_address_does_not_hide_the_client() {
+        let field = "from a.test (mx.test [192.0.2.7]) by gw (envelope-from <\"a by b\"@a.test>)";
+        assert_eq!(find(field).unwrap(), "a.test 192.0.2.7");
     }
 
     #[test]

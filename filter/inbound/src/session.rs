@@ -19,7 +19,7 @@ use crate::{
     hook_adapter::{self, HelloDetails, HookAdapter},
     inbound::{InboundConnection, is_for_abuse_contact},
     metrics::count,
-    original_client::OriginalClient,
+    original_client::{OriginalClient, UnknownClient},
     upstream,
 };
 
@@ -78,7 +78,11 @@ impl SpamFilterSession {
             let client = (self.client.ip).map(|address| OriginalClient { address, helo });
             return Ok(upstream::authenticate(state, client.as_ref(), false, message).await);
         }
-        let client = OriginalClient::find(&message.octets, &filtering.networks);
+        let client = OriginalClient::search(&message.octets, &filtering.networks);
+        // Without the original client, genuine mail that relies on SPF fails DMARC too. But a sender
+        // must gain nothing by obscuring its address.
+        let enforces_dmarc = !matches!(client, Err(UnknownClient::Missing));
+        let client = client.ok();
         let mut assessment = match &client {
             Some(client) if filtering.spam_filter && state.settings.enabled => {
                 let mut inbound = InboundConnection::new(state, client.address);
@@ -90,7 +94,7 @@ impl SpamFilterSession {
                 );
                 inbound.judge(state, None, message).await?
             }
-            _ => upstream::authenticate(state, client.as_ref(), true, message).await,
+            _ => upstream::authenticate(state, client.as_ref(), enforces_dmarc, message).await,
         };
         let address = client.map(|client| client.address.to_string());
         (assessment.report).add_note("client", address.as_deref().unwrap_or("unknown"));

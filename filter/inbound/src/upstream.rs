@@ -20,7 +20,7 @@ use crate::{
 pub(crate) async fn authenticate(
     state: &FilterState,
     client: Option<&OriginalClient>,
-    is_gateway: bool,
+    enforces_dmarc: bool,
     message: &ReceivedMessage<'_>,
 ) -> MessageAssessment {
     let (authenticator, settings) = (&state.authenticator, &state.settings);
@@ -37,8 +37,7 @@ pub(crate) async fn authenticate(
         .await;
     trace_authentication(state, &results);
     let mut assessment = MessageAssessment::new(message);
-    // Without the original client, genuine mail that relies on SPF fails DMARC too.
-    if is_gateway && client.is_some() && settings.enabled {
+    if enforces_dmarc && settings.enabled {
         let (forwarders, report) = (&settings.forwarders, &mut assessment.report);
         let consequence = apply_dmarc_policy(&results, settings.dmarc, forwarders, false, report);
         if matches!(

@@ -11,7 +11,7 @@ use std::{
 };
 
 use mailrook_store_api::meta::PolicySubject;
-use mailrook_types::{AccountId, Address, ReversePath, Timestamp};
+use mailrook_types::{AccountId, Address, Domain, ReversePath, Timestamp};
 
 use crate::{
     Action, ClientPattern, HeaderPattern, MailboxPattern, Origin, Rule, RuleIndex,
@@ -42,6 +42,8 @@ pub struct Destination<'a> {
     pub canonical: &'a Address,
     /// Address of the account, or the remote address.
     pub address: &'a Address,
+    /// Domain of that address, or its new name if a rename has yet to move the account.
+    pub domain: &'a Domain,
     /// The account, if there is one.
     pub account: Option<AccountId>,
 }
@@ -210,7 +212,7 @@ impl<'a> RuleMatcher<'a> {
         let mut scopes = vec![
             PolicySubject::Site,
             PolicySubject::Domain(to.canonical.domain.clone()),
-            PolicySubject::Domain(to.address.domain.clone()),
+            PolicySubject::Domain(to.domain.clone()),
         ];
         scopes.extend(to.account.map(PolicySubject::Account));
         scopes.dedup();
@@ -270,6 +272,7 @@ impl RuleIndex {
             recipient: target,
             canonical: target,
             address: target,
+            domain: &target.domain,
             account: None,
         };
         let mut matcher = RuleMatcher::new(self, envelope);

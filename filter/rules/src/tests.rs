@@ -94,6 +94,7 @@ fn for_ann<T>(check: impl FnOnce(Destination<'_>) -> T) -> T {
         recipient: &team,
         canonical: &team,
         address: &ann,
+        domain: &ann.domain,
         account: Some(ANN),
     })
 }

@@ -39,6 +39,7 @@ pub(super) async fn open(
     };
     let foreign_passwords = ForeignPasswords::new(
         Arc::clone(backends) as _,
+        Arc::new(directory.clone()),
         hashing_pool(IMPORTED_HASH_MEMORY),
     );
     let foreign_passwords = Arc::new(match ldap {

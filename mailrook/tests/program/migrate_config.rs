@@ -176,8 +176,7 @@ fn unchecked_addresses_and_hidden_mailboxes_are_reported() {
         assert_eq!(code, status, "{command}: {printed}{said}");
         said
     };
-    assert!(run("migrate check", 1).contains("no address was checked"));
-    run("migrate check --skip-addresses", 0);
+    assert!(run("migrate check", 0).contains("no address was checked"));
 
     // A back end that never answers.
     let old = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

@@ -15,7 +15,7 @@ use mailrook_smtp_proto::{EnhancedCode, MailCommand, ReplyCode, SmtpReply};
 use mailrook_store_api::{
     StoreError, canonical_recipient, meta::LoginAccount, policies::PolicyCache, subaddress_owner,
 };
-use mailrook_types::{Address, ReversePath, Timestamp};
+use mailrook_types::{AccountId, Address, Domain, ReversePath, Timestamp};
 use tokio::time::timeout;
 
 use crate::{
@@ -49,6 +49,8 @@ pub(crate) struct TransactionRules {
     pub(crate) index: Option<Arc<RuleIndex>>,
     /// Maps each recipient in an alias domain to its canonical address.
     canonical: HashMap<Address, Address>,
+    /// Primary domain of each destination account, which differs during a rename.
+    domains: HashMap<Domain, Domain>,
     /// Recipients that require an authenticated envelope sender, each with the alias that requires
     /// it.
     pub(crate) needs_proof: HashMap<Address, Address>,
@@ -96,10 +98,11 @@ impl TransactionRules {
     pub(crate) fn destinations<'a>(&'a self, route: &'a RecipientRoute) -> Vec<Destination<'a>> {
         let recipient = &route.address;
         let canonical = self.canonical.get(recipient).unwrap_or(recipient);
-        let destination = |(address, account)| Destination {
+        let destination = |(address, account): (&'a Address, Option<AccountId>)| Destination {
             recipient,
             canonical,
             address,
+            domain: self.domains.get(&address.domain).unwrap_or(&address.domain),
             account,
         };
         route.destinations().map(destination).collect()
@@ -174,6 +177,15 @@ pub(crate) async fn check_recipient(
         let canonical = canonical.map_err(defer)?;
         if canonical != route.address {
             state.canonical.insert(route.address.clone(), canonical);
+        }
+        let destinations = Vec::from_iter(route.destinations());
+        for (address, account) in destinations {
+            if account.is_some() && !state.domains.contains_key(&address.domain) {
+                let primary = directory.canonical_domain(&address.domain).await;
+                state
+                    .domains
+                    .insert(address.domain.clone(), primary.map_err(defer)?);
+            }
         }
     }
     // Behind a gateway, only the header names the client.

@@ -81,6 +81,8 @@ impl PolicyKind {
     pub const SCRIPT_NAMES: PolicyKind = PolicyKind(40);
     /// Last owner of an address that was given up.
     pub const FORMER_OWNER: PolicyKind = PolicyKind(35);
+    /// Address from which an account was renamed.
+    pub const FORMER_ADDRESS: PolicyKind = PolicyKind(36);
 
     /// Name of the setting that changes whenever a record of this kind does. It is unset before
     /// the first record.

@@ -27,7 +27,7 @@ pub enum Command {
         after_help = "Examples:\n  mailrook migrate check --postfix /etc/postfix --dovecot /etc/dovecot\n  \
          mailrook migrate check --file users.csv\n\nChanges nothing. Compares every address in the old \
          configuration, and logs in to the selected accounts: by default,\nall that a back end hosts. \
-         Exits with status 1 while mail would bounce, or if an account or the site's addresses\ncannot be checked."
+         Exits with status 1 while mail would bounce, or if an account cannot be checked."
     )]
     Check(check::Arguments),
     /// Copy accounts from their back end, and keep them in sync

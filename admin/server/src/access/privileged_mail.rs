@@ -90,6 +90,9 @@ impl ScopedHandler<'_> {
                 search.follow(address, privilege).await?;
             }
         }
+        for (address, privilege) in Box::pin(self.former_holders()).await? {
+            search.follow(address, privilege).await?;
+        }
         Ok(search.found)
     }
 }

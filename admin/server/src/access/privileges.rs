@@ -70,28 +70,45 @@ impl ScopedHandler<'_> {
         Ok(self.holders().await?.get(address).copied())
     }
 
-    /// Returns the privilege of the account that was renamed from this address, where it may still
-    /// get mail such as password resets.
-    pub(super) async fn former_privilege(
-        &self,
-        address: &Address,
-    ) -> Result<Option<Privilege>, AdminError> {
-        let holds = self.handler.address_holds();
-        let Some(id) = holds.former_account(address).await? else {
-            return Ok(None);
-        };
-        let Some(record) = self.handler.directory.account_by_id(id).await? else {
-            return Ok(None);
-        };
-        let privilege = self.privilege_of(&record.address.to_lowercase()).await?;
-        Ok(privilege.filter(|of| of.is_essential()))
-    }
-
     /// Lists the holders whose mail is beyond the scope wherever they pass it on. That leaves out
     /// administrators of other domains, who could otherwise make any account unmanageable.
     pub(super) async fn holders(&self) -> Result<&Holders, AdminError> {
         let read = || Box::pin(self.read_holders());
         self.cache.holders.get_or_try_init(read).await
+    }
+
+    /// Lists the former addresses of administrators, masters and journal recipients that are in the
+    /// scope, unless an account has them now.
+    pub(super) async fn former_holders(&self) -> Result<Vec<(Address, Privilege)>, AdminError> {
+        let (directory, holds) = (&*self.handler.directory, self.handler.address_holds());
+        let records = holds.former_addresses().await?;
+        let mut found = Vec::new();
+        if records.is_empty() {
+            return Ok(found);
+        }
+        let mut privileges = HashMap::new();
+        for (address, privilege) in self.holders().await? {
+            if privilege.is_essential()
+                && let Some(record) = directory.account_by_address(address).await?
+            {
+                privileges.insert(PolicySubject::Account(record.id), *privilege);
+            }
+        }
+        for (id, _) in administrator_grants(directory).await? {
+            privileges.insert(PolicySubject::Account(id), Privilege::Administrator);
+        }
+        for record in records {
+            let Some(privilege) = privileges.get(&record.key.owner) else {
+                continue;
+            };
+            let address = self.folded(&record.value.address).await?;
+            if self.scope.contains(&address.domain)
+                && directory.account_by_address(&address).await?.is_none()
+            {
+                found.push((address, *privilege));
+            }
+        }
+        Ok(found)
     }
 
     /// Returns the spelling under which addresses are compared: canonical, and in lower case.

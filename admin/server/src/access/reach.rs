@@ -35,7 +35,6 @@ const DELEGATORS_MAX: usize = 1000;
 pub(super) enum Reach {
     Holds(Privilege),
     Subaddress(Privilege),
-    FormerAddress(Privilege),
     Mail(Privilege),
     Delegate(Privilege),
     SharedMailbox(Privilege),
@@ -69,9 +68,7 @@ impl Reach {
     /// Returns the reach of a delegate of the address that has this one.
     fn delegated(self) -> Reach {
         match self {
-            Reach::Holds(of) | Reach::Subaddress(of) | Reach::FormerAddress(of) => {
-                Reach::Delegate(of)
-            }
+            Reach::Holds(of) | Reach::Subaddress(of) => Reach::Delegate(of),
             other => other,
         }
     }
@@ -82,7 +79,6 @@ impl fmt::Display for Reach {
         match self {
             Reach::Holds(of) => write!(f, "is {of}"),
             Reach::Subaddress(of) => write!(f, "is a subaddress that would get the mail of {of}"),
-            Reach::FormerAddress(of) => write!(f, "is a former address of {of}"),
             Reach::Mail(of) => write!(f, "has access to the mail of {of}"),
             Reach::Delegate(of) => write!(f, "is a delegate of {of}"),
             Reach::SharedMailbox(of) => write!(f, "has access to a mailbox with the mail of {of}"),
@@ -157,11 +153,6 @@ impl ScopedHandler<'_> {
         let mail = self.privileged_mail().await?;
         if let Some(privilege) = mail.addresses.get(address) {
             return Ok(Some(Reach::Mail(*privilege)));
-        }
-        if account.is_none()
-            && let Some(privilege) = Box::pin(self.former_privilege(address)).await?
-        {
-            return Ok(Some(Reach::FormerAddress(privilege)));
         }
         let delimiters = self.handler.directory.recipient_delimiters().await?;
         for user in delimiters.users(address) {

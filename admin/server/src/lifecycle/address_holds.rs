@@ -58,9 +58,6 @@ struct Owner {
     others: BTreeSet<String>,
     /// True if the address may be taken from its present owner.
     is_released: bool,
-    /// Last account whose main address this was.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    named_account: Option<AccountId>,
 }
 
 impl Policy for Owner {
@@ -81,7 +78,8 @@ impl AddressGuard for AddressHolds {
                 let reads = Vec::from_iter(batch.iter().map(|address| self.record_of(address)));
                 let changes = try_join_all(reads).await?;
                 let changes = Vec::from_iter(changes.into_iter().flatten());
-                match self.store(changes).await {
+                let stored = self.store(changes).await;
+                match stored.and(self.record_former(batch).await) {
                     // Removing an account is a way to free space.
                     Err(error @ StoreError::Full(_)) => {
                         tracing::warn!(%error, "cannot record the owner of an address");
@@ -102,26 +100,15 @@ impl AddressHolds {
             is_released: true,
             ..Owner::default()
         };
-        let mut changes = Vec::new();
-        for name in address_in_all_domains(&*self.directory, address).await? {
+        let names = address_in_all_domains(&*self.directory, address).await?;
+        let mut changes = self.former_deletions(&names).await?;
+        for name in names {
             changes.push(policies::delete(key(&name)));
         }
         if is_taken && let Some(primary) = changes.pop() {
             changes.push(policies::put(primary.key, &released));
         }
         self.store(changes).await
-    }
-
-    /// Returns the last account that gave up this main address, unless the address was released.
-    pub(crate) async fn former_account(
-        &self,
-        address: &Address,
-    ) -> Result<Option<AccountId>, StoreError> {
-        if !self.mailstore.has_feature(Feature::Policies).await? {
-            return Ok(None);
-        }
-        let former = self.former_owner(address).await?;
-        Ok(former.and_then(|owner| owner.named_account))
     }
 
     async fn find_holds(
@@ -195,12 +182,7 @@ impl AddressHolds {
             return Ok(None);
         }
         let all = self.recipients(std::slice::from_ref(address)).await?;
-        let named_account = match self.directory.account_by_address(address).await? {
-            Some(record) => Some(record.id),
-            None => self.former_account(address).await?,
-        };
         let owner = Owner {
-            named_account,
             accounts: all.accounts.into_iter().take(RECIPIENTS_MAX).collect(),
             others: all.others.into_iter().take(RECIPIENTS_MAX).collect(),
             is_released: false,
@@ -244,7 +226,7 @@ impl AddressHolds {
         Ok(Owner {
             accounts: ids,
             others: others.iter().map(digest).collect(),
-            ..Owner::default()
+            is_released: false,
         })
     }
 
@@ -276,7 +258,7 @@ fn key(address: &Address) -> PolicyKey {
     }
 }
 
-fn digest(address: &Address) -> String {
+pub(super) fn digest(address: &Address) -> String {
     let hash = blake3::hash(address.to_lowercase().to_string().as_bytes());
     hex::encode(&hash.as_bytes()[..16])
 }

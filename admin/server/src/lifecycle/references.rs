@@ -181,6 +181,7 @@ impl RequestHandler {
             .filter(|key| key.kind != PolicyKind::SENDING_HOLD)
             .filter(|key| key.kind != PolicyKind::DISABLEMENT)
             .filter(|key| key.kind != PolicyKind::DEFAULT_ALIAS)
+            .filter(|key| key.kind != PolicyKind::FORMER_ADDRESS)
             .partition(|key| key.kind == PolicyKind::RULE);
         let mut found = Vec::new();
         match rules.len() {

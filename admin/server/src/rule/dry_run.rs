@@ -1,5 +1,7 @@
 //! `rule test`: evaluates the access rules for a hypothetical message, without counting hits.
 
+use std::collections::HashMap;
+
 use mailrook_admin_api::{RuleReply, RuleTestDestination, RuleTestMatch, RuleTestMessage};
 use mailrook_rules::{
     AliasAccess, AliasRestrictions, AliasSender, Destination, Envelope, RuleIndex, RuleMatch,
@@ -52,12 +54,20 @@ impl RequestHandler {
             is_submitted: user.is_some(),
             now: Timestamp::now(),
         };
+        let mut domains = HashMap::new();
+        for (address, _) in &targets {
+            domains.insert(&address.domain, address.domain.clone());
+        }
+        for (name, primary) in &mut domains {
+            *primary = directory.canonical_domain(name).await?;
+        }
         let mut all = Vec::with_capacity(targets.len());
         for (address, account) in &targets {
             all.push(Destination {
                 recipient,
                 canonical: &canonical,
                 address,
+                domain: &domains[&address.domain],
                 account: *account,
             });
         }

@@ -212,3 +212,19 @@ async fn tagged_spam_has_one_spam_flag() {
     let (prefix, body) = front.texts("Junk").await.remove(0);
     assert_eq!((prefix + &body).matches("X-Spam-Flag").count(), 1);
 }
+
+#[tokio::test]
+async fn sender_who_obscures_the_client_does_not_evade_dmarc() {
+    for (clause, mailbox) in [
+        ("x by y (z [198.51.100.7])", "Junk"),
+        ("x (x [192.0.2.7]) (z [198.51.100.7])", "Junk"),
+        ("x (HELO (198.51.100.7)", "Junk"),
+        ("x", "INBOX"),
+    ] {
+        let rig = rig("").await;
+        let front = rig.front_with(|settings| settings.dmarc = DmarcEnforcementConfig::Refuse);
+        let text = message(&format!("Received: from {clause} by gw\n"), "a@bank.test");
+        let reply = front.send(GATEWAY, "a@bank.test", &text).await;
+        assert_eq!(front.mail(mailbox).await.len(), 1, "{clause}: {reply}");
+    }
+}

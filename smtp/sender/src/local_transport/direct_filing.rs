@@ -4,14 +4,15 @@
 use std::sync::Arc;
 
 use mailrook_store_api::{
-    AccountDirectory, DeliveryRequest, MailboxRecipient, PreparedMessage, StoreError,
+    AccountDirectory, DeliveryRequest, MailboxRecipient, MailstoreCalls, PreparedActions,
+    PreparedMessage, StoreError, TransmissionBegin,
     guest_access::{FILING_RIGHTS, GuestGrants},
     meta::{AccountRecord, LocalRecipient},
     restored_accounts::current_account,
-    shard::{DirectFiling, QueuedEnvelope, QueuedRecipient},
+    shard::{DirectFiling, Filing, QueuedEnvelope, QueuedRecipient, ScriptSelection, shard_query},
 };
 use mailrook_trace::note_for;
-use mailrook_types::{AccountId, MailboxName};
+use mailrook_types::{AccountId, Flags, MailboxName};
 
 use super::{
     LocalTransport, deduplication_key, final_prefix,
@@ -62,18 +63,23 @@ impl LocalTransport {
             Ok(address) => address,
             Err(error) => return store_error_result(&error),
         };
+        let flags = filing.map(|of| of.flags.clone()).unwrap_or_default();
+        let actions = match self.filing_actions(target, &flags).await {
+            Ok(actions) => actions,
+            Err(error) => return store_error_result(&error),
+        };
         let delivery = DeliveryRequest {
             message: Arc::clone(message),
-            received: envelope.received,
+            received: super::internal_date(envelope),
             key: Some(deduplication_key(attempt)),
             // The shard requires scripts to have run only for transmissions, which have a start.
-            begun: None,
+            begun: actions.is_some().then(TransmissionBegin::now),
             recipients: vec![MailboxRecipient {
                 account: target.account,
                 mailbox: target.mailbox.clone(),
                 instead_of: None,
                 prefix: final_prefix(envelope, &original_to, &target.address),
-                flags: filing.map(|of| of.flags.clone()).unwrap_or_default(),
+                flags,
             }],
             confirmed_acks: Vec::new(),
         };
@@ -81,6 +87,11 @@ impl LocalTransport {
             return DeliveryResult::NotAttempted;
         }
         let outcomes = match self.mailstore.open_operation_sequence().await {
+            Ok(mut sequence) if actions.is_some() => {
+                self.mailstore
+                    .deliver_with_sieve(&mut sequence, delivery, vec![actions])
+                    .await
+            }
             Ok(mut sequence) => self.mailstore.deliver(&mut sequence, delivery).await,
             Err(error) => Err(error),
         };
@@ -94,6 +105,34 @@ impl LocalTransport {
             note_for("stored", &target.address, format_args!("in {mailbox}"));
         }
         result
+    }
+
+    /// Expresses a filing as a `fileinto`, which the shard refuses if the mailbox has just gone. A
+    /// plain delivery would fall back to INBOX, which has other readers. `None` for INBOX itself.
+    async fn filing_actions(
+        &self,
+        target: &LocalRecipient,
+        flags: &Flags,
+    ) -> Result<Option<PreparedActions>, StoreError> {
+        if target.mailbox.as_ref().is_none_or(MailboxName::is_inbox) {
+            return Ok(None);
+        }
+        let query = shard_query::sieve(target.account, ScriptSelection::None);
+        let snapshot = self.mailstore.read_account(target.account, query).await?;
+        Ok(Some(PreparedActions {
+            state: snapshot.map_or(0, |snapshot| snapshot.sieve.delivery_state()),
+            assumptions: Vec::new(),
+            rejection: None,
+            bodies: Vec::new(),
+            filings: vec![Filing {
+                mailbox: target.mailbox.clone(),
+                flags: flags.clone(),
+                ..Filing::default()
+            }],
+            notice: None,
+            outgoing: Vec::new(),
+            tracked: Vec::new(),
+        }))
     }
 
     /// Returns a refusal unless `guest` may insert messages into the owner's mailbox.
@@ -114,7 +153,7 @@ impl LocalTransport {
         Ok((!may_insert).then(no_right_to_insert))
     }
 
-    /// Returns a refusal unless the mailbox exists. The shard would fall back to INBOX.
+    /// Returns a refusal unless the mailbox exists.
     async fn check_mailbox(
         &self,
         account: AccountId,

@@ -529,3 +529,40 @@ async fn queued_mail_for_an_unknown_address_waits_while_its_domain_is_unfinished
         );
     }
 }
+
+#[tokio::test]
+async fn filing_into_a_mailbox_that_has_just_gone_does_not_reach_the_inbox() {
+    let (store, owner) = (Arc::new(twin().await), "user@example.test");
+    let transport = LocalTransport::new(Arc::clone(&store) as _, Arc::clone(&store) as _);
+    let attempt = errand_of(envelope(), b"Subject: x\r\n\r\n", &[owner]).await;
+    let mut resolved = transport.resolve(&attempt.job).await.remove(0).unwrap();
+    let mut target = resolved.accounts.remove(0);
+    target.mailbox = Some(MailboxName::parse("Gone").unwrap());
+    let (message, to) = (mail(&[]).message, recipient(owner));
+    let result = transport.file(&attempt, &message, &to, &target).await;
+    assert!(matches!(result, DeliveryResult::Deferred(_)), "{result:?}");
+    assert_eq!(messages(&store, owner).await, 0);
+}
+
+#[tokio::test]
+async fn scheduled_mail_is_dated_by_its_delivery() {
+    let twin = twin().await;
+    let mut scheduled = mail(&["user@example.test"]);
+    let release = scheduled.envelope.received;
+    scheduled.envelope.received.0 -= 86_400_000;
+    scheduled.envelope.custody.is_scheduled = true;
+    twin.enqueue(scheduled, None, None).await.unwrap();
+    let _runner = runner(&twin);
+    until_jobs(&twin, 0).await;
+    let account = twin.account_by_address(&address("user@example.test")).await;
+    let account = account.unwrap().unwrap().id;
+    let store: &dyn mailrook_store_api::Mailstore = &twin;
+    let inbox = store.status(account, MailboxRef::Name(MailboxName::inbox()));
+    let inbox = inbox.await.unwrap().unwrap().id;
+    let none = mailrook_types::SystemFlags::NONE;
+    let uids = store
+        .uids_by_flags(account, inbox, None, (none, none))
+        .await;
+    let entries = store.index(account, inbox, uids.unwrap().unwrap(), 1).await;
+    assert!(entries.unwrap().unwrap()[0].internal_date >= release);
+}

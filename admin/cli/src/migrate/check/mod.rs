@@ -33,9 +33,6 @@ pub struct Arguments {
     /// Directory with the old server's dovecot.conf, such as a copy of /etc/dovecot
     #[arg(long, value_name = "DIR")]
     dovecot: Option<PathBuf>,
-    /// Pass without comparing addresses, if the old MTA is not Postfix
-    #[arg(long, conflicts_with = "postfix")]
-    skip_addresses: bool,
     #[command(flatten)]
     selection: Selection,
 }
@@ -57,14 +54,11 @@ pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<(), CliErr
     context
         .output
         .print(&findings.to_json(), || findings.to_text());
-    findings.result()?;
-    // A check of selected accounts makes no claim about the site.
-    if postfix.is_none() && arguments.selection.is_empty() && !arguments.skip_addresses {
-        let why = "no address was checked, so mail may bounce; pass --postfix, or compare \
-                   `mailrook alias list` with the old server and pass --skip-addresses";
-        return Err(CliError::Refused(why.to_owned()));
+    if postfix.is_none() {
+        let warning = "without --postfix, no address was checked, so mail may still bounce";
+        context.output.warn(warning);
     }
-    Ok(())
+    findings.result()
 }
 
 async fn check(

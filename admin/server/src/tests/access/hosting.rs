@@ -436,6 +436,8 @@ async fn unmoved_account_stays_under_its_domains_journal_and_rules_during_a_rena
     let conditions = json!({"sender": "spam.test"});
     let rule = json!({"scope": own_domain(), "conditions": conditions, "action": "reject"});
     caller.site.run("rule/add", json!({"rule": rule})).await;
+    let alias = json!({"address": "via@other.test", "targets": ["peer@own.test"]});
+    caller.site.run("alias-add", alias).await;
     let directory = &caller.site.handler.directory;
     // These fill the first step, which leaves `peer` under the old name.
     for number in 0..RENAME_STEP_RECORDS {
@@ -453,7 +455,7 @@ async fn unmoved_account_stays_under_its_domains_journal_and_rules_during_a_rena
     let away = json!({"from": "peer@own.test", "to": "new@other.test"});
     let denied = caller.assert_denied("account-rename", away, "renaming peer@own.test");
     denied.await;
-    for recipient in ["peer@own.test", "peer@new.test"] {
+    for recipient in ["peer@own.test", "peer@new.test", "via@other.test"] {
         let test = json!({"message": {"sender": "eve@spam.test", "recipient": recipient}});
         let tested = caller.site.run("rule/test", test).await;
         assert_eq!(tested["rule_reply"]["destinations"][0]["action"], "reject");

@@ -364,9 +364,17 @@ async fn former_address_of_an_administrator_is_protected_until_the_site_releases
         ("alias-remove", json!({"address": old, "targets": []})),
     ] {
         caller.site.run(id, body).await;
-        let denied = caller.assert_denied("alias-add", alias.clone(), "former address");
-        denied.await;
+        for address in [old, "admin+reset@own.test"] {
+            let alias = json!({"address": address, "targets": [PEER]});
+            caller
+                .assert_denied("alias-add", alias, "an administrator")
+                .await;
+        }
     }
+    let catch_all = json!({"domain": "own.test", "target": PEER});
+    caller
+        .assert_denied("domain-catch-all", catch_all, "an administrator")
+        .await;
     let release = json!({"address": old});
     caller.site.run("lifecycle/address-release", release).await;
     caller.get("alias-add", alias).await;
