@@ -92,7 +92,7 @@ impl ActiveJob {
             return until.min(job.envelope.expires.max(scheduled));
         }
         let schedule = &shared.settings.retry_schedule;
-        let age = now.saturating_since(job.envelope.received);
+        let age = shared.settings.time_waited(&job.envelope, now);
         let tries = schedule.tries_within(job.attempts.saturating_add(1), age);
         let scheduled = scheduled.min(now.saturating_add(schedule.retry_delay(job.id, tries)));
         let was_postponed = (job.recipients.iter())

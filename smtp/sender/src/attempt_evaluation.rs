@@ -95,7 +95,7 @@ pub fn evaluate_attempt(
         envelope,
         last_resort,
         failures: Vec::new(),
-        waited: now.saturating_since(envelope.received),
+        waited: settings.time_waited(envelope, now),
         delay_dsn_sent: job.delay_dsn_sent,
         lines: Vec::new(),
         report: DeliveryJobReport {
@@ -463,6 +463,20 @@ mod tests {
         );
         let again = again.unwrap();
         assert_eq!((again.dsn, again.report.delay_dsn_sent), (None, true));
+    }
+
+    #[test]
+    fn delay_of_scheduled_mail_counts_from_its_release() {
+        let (mut job, release) = (job(1), 240 * HOUR);
+        job.envelope.custody.is_scheduled = true;
+        job.envelope.expires.0 += release;
+        let (results, queue) = (AttemptResults::all(1, &deferred()), &LastResort::Queue);
+        for (hours, is_reported) in [(0, false), (3, false), (4, true)] {
+            let now = Timestamp(release + hours * HOUR);
+            let evaluation =
+                evaluate_attempt(&settings(), &job, JobClaimId(7), &results, now, None, queue);
+            assert_eq!(evaluation.unwrap().dsn.is_some(), is_reported, "{hours}");
+        }
     }
 
     #[test]

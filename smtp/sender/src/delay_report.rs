@@ -1,7 +1,7 @@
 //! Delay DSNs: one per message, generated when the first of its destinations reaches the delay
 //! threshold.
 
-use std::sync::atomic::Ordering;
+use std::{sync::atomic::Ordering, time::Duration};
 
 use mailrook_store_api::{
     StoreError,
@@ -31,8 +31,9 @@ pub(crate) async fn report_delay(
         .await?
     {
         let others = shown.jobs.iter().filter(|other| other.id != job.id);
+        let waited = shared.settings.time_waited(&job.envelope, now);
         dsn.recipients.extend(
-            others.flat_map(|other| other_delayed_recipients(&shared.settings, other, now)),
+            others.flat_map(|other| other_delayed_recipients(&shared.settings, other, waited)),
         );
     }
     let reporter = shared.settings.dsn_generator();
@@ -55,9 +56,8 @@ pub(crate) async fn report_delay(
 fn other_delayed_recipients(
     settings: &QueueRunnerSettings,
     job: &DeliveryJobInfo,
-    now: Timestamp,
+    waited: Duration,
 ) -> impl Iterator<Item = DsnRecipient> {
-    let waited = now.saturating_since(job.received);
     let is_held = job.state == DeliveryJobState::Held;
     job.recipients.iter().filter_map(move |recipient| {
         let after = delay_report_after(settings, recipient.notify)?;

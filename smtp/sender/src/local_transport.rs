@@ -31,7 +31,7 @@ use mailrook_types::{
 };
 
 use self::{
-    delivery_fields::final_prefix,
+    delivery_fields::{final_prefix, internal_date},
     resolution::{AddressTargets, SUBADDRESS_SEPARATOR},
     results::{
         deferred_result, missing_result, no_backends_result, requeued_result, result_priority,
@@ -304,7 +304,7 @@ impl LocalTransport {
         let transmission = envelope.origin.transmission_key();
         let delivery = DeliveryRequest {
             message: Arc::clone(message),
-            received: envelope.received,
+            received: internal_date(envelope),
             key: Some(transmission.unwrap_or_else(|| deduplication_key(attempt))),
             begun: Some(begun),
             recipients,

@@ -6,7 +6,8 @@ use std::{
 };
 
 use mailrook_config::OutgoingConfig;
-use mailrook_types::Domain;
+use mailrook_store_api::shard::QueuedEnvelope;
+use mailrook_types::{Domain, Timestamp, millis};
 
 use crate::{
     DsnGenerator, DsnSigner, QueueJournal, RetrySchedule, ReturnPaths, SenderPolicies,
@@ -130,6 +131,17 @@ impl QueueRunnerSettings {
     /// request (RFC 3461 §4.1).
     pub fn delay_notice_after(&self) -> Option<Duration> {
         Some(self.outgoing.delay_notice_after.0).filter(|delay| !delay.is_zero())
+    }
+
+    /// Time since a message first became due. The envelope lacks the release time of scheduled
+    /// mail, but its lifetime counts from then.
+    pub(crate) fn time_waited(&self, envelope: &QueuedEnvelope, now: Timestamp) -> Duration {
+        let mut since = envelope.received;
+        if envelope.custody.is_scheduled {
+            let lifetime_ms = millis(self.outgoing.expire_after.0);
+            since = since.max(Timestamp(envelope.expires.0.saturating_sub(lifetime_ms)));
+        }
+        now.saturating_since(since)
     }
 
     pub(crate) fn dsn_generator(&self) -> DsnGenerator {

@@ -1,4 +1,4 @@
-//! Header fields that the final delivery of a queued message prepends to each copy.
+//! Header fields and the date that the final delivery of a queued message gives each copy.
 
 use bytes::Bytes;
 use mailrook_sieve_delivery::{SPAM_FLAG, delivery_prefix};
@@ -7,7 +7,7 @@ use mailrook_store_api::{
     meta::RecipientResolution,
     shard::{QueuedEnvelope, QueuedMessageOrigin},
 };
-use mailrook_types::Address;
+use mailrook_types::{Address, Timestamp};
 
 use super::{LocalTransport, Target};
 use crate::queued_provenance::provenance;
@@ -43,6 +43,14 @@ impl LocalTransport {
             true => account.address.clone(),
             false => recipient.address.clone(),
         })
+    }
+}
+
+/// Scheduled mail arrives when it is sent. Otherwise it would be listed below days of newer mail.
+pub(super) fn internal_date(envelope: &QueuedEnvelope) -> Timestamp {
+    match envelope.custody.is_scheduled {
+        true => Timestamp::now(),
+        false => envelope.received,
     }
 }
 

@@ -9,6 +9,7 @@ mod nodes;
 mod nodes_die;
 mod principals;
 mod replayed_clients;
+mod scheduled;
 mod sharing;
 mod sieve;
 mod word_index;

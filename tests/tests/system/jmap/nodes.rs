@@ -69,6 +69,12 @@ impl Nodes {
         serde_json::from_slice(&output.stdout).unwrap_or_default()
     }
 
+    /// Runs an admin command that must succeed.
+    pub fn run(&self, command: &[&str]) {
+        let output = self.0.command_at(0, command).unwrap();
+        assert!(output.status.success(), "{command:?}: {output:?}");
+    }
+
     /// Kills a node as a power failure would, and starts it again.
     pub fn lose(&mut self, node: usize) {
         self.0.lose_node(node).unwrap();

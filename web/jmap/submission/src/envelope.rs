@@ -1,7 +1,10 @@
 //! Envelope of a submission (RFC 8621 §7), supplied by the client or derived from the message
 //! header.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use mailrook_jmap::{SetError, SetErrorType, UtcDate};
 use mailrook_smtp_proto::encode_xtext;
@@ -66,6 +69,21 @@ impl Envelope {
         Envelope {
             mail_from: address(identity_email.to_owned()),
             rcpt_to: emails.into_iter().map(address).collect(),
+        }
+    }
+
+    /// Builds a Bcc field with the recipients that the header does not name; empty if it names all.
+    pub(crate) fn bcc_field(&self, message: &[u8]) -> String {
+        let named = Envelope::from_header(message, "").rcpt_to;
+        let named: BTreeSet<String> = named.iter().map(|to| to.email.to_lowercase()).collect();
+        let hidden: Vec<String> = (self.rcpt_to.iter())
+            .filter_map(|to| Address::parse(&to.email).ok())
+            .map(|address| address.to_string())
+            .filter(|address| !named.contains(&address.to_lowercase()))
+            .collect();
+        match hidden.is_empty() {
+            true => String::new(),
+            false => format!("Bcc: {}\r\n", hidden.join(",\r\n ")),
         }
     }
 

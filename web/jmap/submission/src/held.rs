@@ -13,7 +13,7 @@ use mailrook_types::{AccountId, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::held_jobs::HeldJobs;
+use crate::{envelope::Envelope, held_jobs::HeldJobs};
 
 /// Retention of a delayed message's record after the message was sent.
 const RETENTION: Duration = Duration::from_secs(86_400);
@@ -46,6 +46,10 @@ impl HeldSubmission {
             false if Timestamp::now() < self.send_at => "pending",
             false => "final",
         }
+    }
+
+    pub(crate) fn envelope(&self) -> Option<Envelope> {
+        serde_json::from_value(self.to_object()["envelope"].take()).ok()
     }
 
     pub(crate) fn to_object(&self) -> Value {

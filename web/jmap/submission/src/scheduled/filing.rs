@@ -15,7 +15,7 @@ use mailrook_store_api::{
 use mailrook_types::{AccountId, FlagUpdate, Flags, MailboxId, SpecialUse, SystemFlags, Timestamp};
 
 use super::{ScheduledEmail, ScheduledMail};
-use crate::held_jobs::HeldJobs;
+use crate::{envelope::Envelope, held_jobs::HeldJobs};
 
 impl ScheduledMail<'_> {
     pub(super) async fn file_as_sent(&self, row: &ScheduledEmail) -> Result<(), StoreError> {
@@ -36,6 +36,7 @@ impl ScheduledMail<'_> {
         &self,
         row: &ScheduledEmail,
         jobs: &HeldJobs<'_>,
+        envelope: Option<&Envelope>,
         is_explicit: bool,
     ) -> Result<(), StoreError> {
         let Some(drafts) = self.target(row.account, SpecialUse::Drafts).await? else {
@@ -51,7 +52,11 @@ impl ScheduledMail<'_> {
                 flags.push((FlagUpdate::Remove, Flags::system(SystemFlags::DELETED)));
                 Some(MailboxesUpdate::Set(vec![drafts]))
             }
-            None => return self.append_queued(row.account, jobs, drafts).await,
+            None => {
+                return self
+                    .append_queued(row.account, jobs, envelope, drafts)
+                    .await;
+            }
         };
         self.update(row, flags, mailboxes).await
     }
@@ -102,6 +107,7 @@ impl ScheduledMail<'_> {
         &self,
         account: AccountId,
         jobs: &HeldJobs<'_>,
+        envelope: Option<&Envelope>,
         drafts: MailboxId,
     ) -> Result<(), StoreError> {
         let Some((shard, hash, size)) = jobs.body else {
@@ -119,21 +125,36 @@ impl ScheduledMail<'_> {
             };
             raw.extend(decompress_chunk(chunk)?);
         }
-        let threads = store.bulk_pool();
-        let message = threads.run(account, raw.len(), move || PreparedMessage::new(&raw));
-        let message = Arc::new(message.await??);
-        let flags = Flags::system(SystemFlags::DRAFT | SystemFlags::SEEN);
-        let append = AppendRequest {
-            mailbox: MailboxRef::Id(drafts),
-            messages: vec![(message, flags, Timestamp::now())],
-        };
-        let mut sequence = store.open_operation_sequence().await?;
-        let appended = store.append(&mut sequence, account, append).await?;
-        match appended {
+        // Submission has removed the Bcc field.
+        if let Some(envelope) = envelope {
+            raw = [envelope.bcc_field(&raw).as_bytes(), raw.as_slice()].concat();
+        }
+        let flags = SystemFlags::DRAFT | SystemFlags::SEEN;
+        let appended = self.append(account, MailboxRef::Id(drafts), raw, flags);
+        match appended.await? {
             // The user has deleted the message, and needs the room.
-            Ok(_) | Err(CommandRefusal::OverQuota) => Ok(()),
+            Ok(()) | Err(CommandRefusal::OverQuota) => Ok(()),
             Err(refusal) => Err(refused(refusal)),
         }
+    }
+
+    pub(super) async fn append(
+        &self,
+        account: AccountId,
+        mailbox: MailboxRef,
+        raw: Vec<u8>,
+        flags: SystemFlags,
+    ) -> Result<Result<(), CommandRefusal>, StoreError> {
+        let threads = self.mailstore.bulk_pool();
+        let message = threads.run(account, raw.len(), move || PreparedMessage::new(&raw));
+        let message = Arc::new(message.await??);
+        let append = AppendRequest {
+            mailbox,
+            messages: vec![(message, Flags::system(flags), Timestamp::now())],
+        };
+        let mut sequence = self.mailstore.open_operation_sequence().await?;
+        let appended = self.mailstore.append(&mut sequence, account, append);
+        Ok(appended.await?.map(drop))
     }
 }
 

@@ -4,6 +4,7 @@
 //! releases or cancels the message for all its recipients. A delayed message without a row is sent.
 
 mod filing;
+mod notice;
 
 use std::time::Duration;
 
@@ -19,7 +20,10 @@ use mailrook_types::{AccountId, MailboxId, MessageId, SpecialUse, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::{held::HeldSubmissions, held_jobs::HeldJobs};
+use crate::{
+    held::{HeldSubmission, HeldSubmissions},
+    held_jobs::HeldJobs,
+};
 
 /// Rows by account and log id.
 const ROWS: Table<ScheduledEmail> = Table::new(HELD_SUBMISSIONS, Codec::VERSIONED);
@@ -105,7 +109,7 @@ impl ScheduledMail<'_> {
     ///
     /// # Errors
     /// Returns the last failure. The other messages are still checked.
-    pub async fn sweep(&self) -> Result<(), StoreError> {
+    pub async fn sweep(&self, now: Timestamp) -> Result<(), StoreError> {
         let (mut unread_end, mut result) = (Some(KEY_END.to_vec()), Ok(()));
         while let Some(end) = unread_end {
             let page = ROWS.scan_descending(self.tables, KEY_PREFIX.to_vec()..end, PAGE_LEN);
@@ -114,7 +118,7 @@ impl ScheduledMail<'_> {
             for rows in page.rows.chunks(IN_FLIGHT_MAX) {
                 let mut checks = Vec::new();
                 for (_, row) in rows {
-                    checks.push(self.check(row.clone()));
+                    checks.push(self.check(row.clone(), now));
                 }
                 for checked in join_all(checks).await {
                     result = checked.and(result);
@@ -169,9 +173,18 @@ impl ScheduledMail<'_> {
         Ok(())
     }
 
-    async fn check(&self, row: ScheduledEmail) -> Result<(), StoreError> {
-        let is_due = row.send_at.saturating_add(RELEASE_GRACE) <= Timestamp::now();
-        let Some(row) = self.decide(row, is_due).await? else {
+    async fn check(&self, row: ScheduledEmail, now: Timestamp) -> Result<(), StoreError> {
+        let is_due = row.send_at.saturating_add(RELEASE_GRACE) <= now;
+        // A runner changes the state before it sends, so these jobs were deleted or lost.
+        let is_lost = is_due && row.state == State::Waiting && {
+            let jobs = HeldJobs::find(self.queue, row.account, &row.log_id).await?;
+            jobs.by_shard.is_empty()
+        };
+        let decided = match is_lost {
+            true => self.advance(&row, State::Canceled).await?,
+            false => self.decide(row, is_due).await?,
+        };
+        let Some(row) = decided else {
             return Ok(());
         };
         match row.state {
@@ -188,7 +201,7 @@ impl ScheduledMail<'_> {
         mut row: ScheduledEmail,
         is_due: bool,
     ) -> Result<Option<ScheduledEmail>, StoreError> {
-        while matches!(row.state, State::Arriving | State::Waiting) {
+        while row.is_undecided() {
             let held = self.submissions(row.account).get(&row.submission).await?;
             let email = self.email(&row).await?;
             let is_there = email.is_some_and(|email| filing::is_in(&email, row.mailbox));
@@ -230,7 +243,15 @@ impl ScheduledMail<'_> {
     }
 
     async fn complete_release(&self, row: &ScheduledEmail) -> Result<(), StoreError> {
-        self.file_as_sent(row).await?;
+        // The move would cancel any other submission of the same email.
+        let prefix = row_key(row.account, "");
+        let others = ROWS.scan(self.tables, &prefix, PAGE_LEN).await?.rows;
+        let is_needed = others
+            .iter()
+            .any(|(_, other)| other.message == row.message && other.is_undecided());
+        if !is_needed {
+            self.file_as_sent(row).await?;
+        }
         let delete = ROWS.delete(&row.key());
         delete.apply(self.tables).await
     }
@@ -240,13 +261,19 @@ impl ScheduledMail<'_> {
         let submissions = self.submissions(row.account);
         let held = submissions.get(&row.submission).await?;
         let jobs = HeldJobs::find(self.queue, row.account, &row.log_id).await?;
+        let is_explicit = held.as_ref().is_some_and(|held| held.is_canceled);
+        let envelope = held.as_ref().and_then(HeldSubmission::envelope);
         if row.state == State::Canceled {
-            let is_explicit = held.as_ref().is_some_and(|held| held.is_canceled);
-            if !self.is_submitted_again(&row).await? {
-                self.leave_draft(&row, &jobs, is_explicit).await?;
+            // An expunged email needs its draft, whatever else was submitted.
+            if self.email(&row).await?.is_none() || !self.is_submitted_again(&row).await? {
+                self.leave_draft(&row, &jobs, envelope.as_ref(), is_explicit)
+                    .await?;
             }
             self.advance(&row, State::Drafted).await?;
             row.state = State::Drafted;
+        }
+        if !is_explicit && !self.mailboxes(row.account).await?.is_empty() {
+            self.notify(&row, envelope.as_ref()).await?;
         }
         if let Some(held) = held {
             submissions.mark_canceled(&row.submission, held).await?;
@@ -280,6 +307,10 @@ impl ScheduledMail<'_> {
 }
 
 impl ScheduledEmail {
+    fn is_undecided(&self) -> bool {
+        matches!(self.state, State::Arriving | State::Waiting)
+    }
+
     fn key(&self) -> Vec<u8> {
         row_key(self.account, &self.log_id)
     }

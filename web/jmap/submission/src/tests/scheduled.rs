@@ -2,11 +2,12 @@
 
 use mailrook_store_api::{
     MailstoreCalls,
-    shard::{EmailUpdate, MailboxesUpdate, NewMailbox, account_operation},
+    shard::{DeliveryJobAction, EmailUpdate, MailboxesUpdate, NewMailbox, account_operation},
 };
 use mailrook_types::{FlagUpdate, MailboxId, MessageId, SpecialUse, SystemFlags};
 
 use super::{taking_back::queued, *};
+use crate::held_jobs::HeldJobs;
 
 /// Delayed message with two jobs. The rig only echoes patches, so the tests move its email.
 struct Letter {
@@ -88,7 +89,7 @@ impl Letter {
         assert_eq!(updated.await.unwrap().unwrap().outcomes, [Ok(())]);
     }
 
-    /// Asserts that the account's only message is in this mailbox.
+    /// Asserts that the account's only message, apart from notices, is in this mailbox.
     async fn assert_in(&self, mailbox: &str, is_draft: bool) {
         let flags = match is_draft {
             true => (SystemFlags::DRAFT, SystemFlags::DELETED),
@@ -97,7 +98,13 @@ impl Letter {
         let store: &dyn Mailstore = &self.rig.cluster;
         let uids = store.uids_by_flags(self.rig.account, self.mailbox(mailbox).await, None, flags);
         assert_eq!(uids.await.unwrap().unwrap().len(), 1, "{mailbox}");
-        assert_eq!(self.rig.messages().await, 1);
+        assert_eq!(self.rig.messages().await, 1 + self.notices().await);
+    }
+
+    async fn notices(&self) -> u64 {
+        let store: &dyn Mailstore = &self.rig.cluster;
+        let status = store.status(self.rig.account, MailboxRef::Name(MailboxName::inbox()));
+        status.await.unwrap().unwrap().messages
     }
 
     async fn release(&self) -> bool {
@@ -106,7 +113,12 @@ impl Letter {
     }
 
     async fn sweep(&self) {
-        self.rig.methods.scheduled_mail().sweep().await.unwrap();
+        self.rig
+            .methods
+            .scheduled_mail()
+            .sweep(Timestamp::now())
+            .await
+            .unwrap();
     }
 }
 
@@ -141,6 +153,7 @@ async fn message_that_leaves_scheduled_is_canceled_and_leaves_a_draft() {
                 letter.assert_in(draft_in, true).await;
             }
             assert_eq!(queued(&letter.rig).await, (0, 0));
+            assert_eq!(letter.notices().await, 1);
             let submissions = letter.rig.get("EmailSubmission/get").await;
             assert_eq!(submissions[0]["undoStatus"], "canceled");
             assert!(!letter.release().await);
@@ -171,7 +184,7 @@ async fn unavailable_mailbox_neither_cancels_nor_releases() {
         tables: &letter.rig.cluster,
         queue: &letter.rig.cluster,
     };
-    assert!(mail.sweep().await.is_err());
+    assert!(mail.sweep(Timestamp::now()).await.is_err());
     assert!(
         mail.release(letter.rig.account, &letter.log_id)
             .await
@@ -192,5 +205,49 @@ async fn explicit_cancellation_leaves_a_draft_unless_it_is_scheduled_again() {
         letter.sweep().await;
         letter.assert_in(mailbox, !is_again).await;
         assert_eq!(letter.release().await, is_again);
+        assert_eq!(letter.notices().await, 0);
     }
+}
+
+#[tokio::test]
+async fn overdue_message_moves_to_sent_only_if_it_is_queued() {
+    for (is_lost, mailbox) in [(false, "Sent"), (true, "Drafts")] {
+        let letter = Letter::waiting_in("Later").await;
+        if is_lost {
+            let jobs = HeldJobs::find(&letter.rig.cluster, letter.rig.account, &letter.log_id);
+            let jobs = jobs.await.unwrap();
+            jobs.change(DeliveryJobAction::Delete).await.unwrap();
+        }
+        let overdue = Timestamp::now().saturating_add(Duration::from_secs(7200));
+        let mail = letter.rig.methods.scheduled_mail();
+        mail.sweep(overdue).await.unwrap();
+        letter.assert_in(mailbox, is_lost).await;
+        assert_eq!(letter.notices().await, u64::from(is_lost));
+    }
+}
+
+#[tokio::test]
+async fn release_does_not_cancel_another_submission_of_the_email() {
+    let mut letter = Letter::waiting_in("Later").await;
+    let first = letter.log_id.clone();
+    letter.submit("Later").await;
+    assert!(letter.release().await);
+    letter.log_id = first;
+    assert!(letter.release().await);
+    letter.assert_in("Sent", false).await;
+}
+
+#[tokio::test]
+async fn draft_of_an_expunged_message_has_its_bcc() {
+    let letter = Letter::waiting_in("Later").await;
+    letter.move_to(&[], SystemFlags::SEEN).await;
+    letter.sweep().await;
+    let store: &dyn Mailstore = &letter.rig.cluster;
+    let (account, drafts) = (letter.rig.account, letter.mailbox("Drafts").await);
+    let flags = (SystemFlags::DRAFT, SystemFlags::NONE);
+    let uids = store.uids_by_flags(account, drafts, None, flags).await;
+    let details = store.details(account, drafts, uids.unwrap().unwrap(), 1);
+    let draft = details.await.unwrap().unwrap().remove(0);
+    let text = mailrook_jmap_mail::read_range(store, account, draft.hash, 0..draft.body_size);
+    assert!(text.await.unwrap().starts_with(b"Bcc: far@b.test\r\n"));
 }

@@ -1,0 +1,46 @@
+//! Tells a user about a scheduled message that was canceled without an explicit request. A sync
+//! program, a colleague or an administrator may have caused that.
+
+use mailrook_store_api::{StoreError, shard::MailboxRef};
+use mailrook_types::{MailboxName, SystemFlags, Timestamp};
+
+use super::{ScheduledEmail, ScheduledMail};
+use crate::envelope::Envelope;
+
+impl ScheduledMail<'_> {
+    /// `envelope` is `None` if the submission's record has expired during a long outage.
+    pub(super) async fn notify(
+        &self,
+        row: &ScheduledEmail,
+        envelope: Option<&Envelope>,
+    ) -> Result<(), StoreError> {
+        let sender = envelope.and_then(|envelope| envelope.mail_from.email.rsplit_once('@'));
+        let domain = sender.map_or("localhost", |(_, domain)| domain);
+        let (now, due) = (Timestamp::now().rfc5322_date(), row.send_at.rfc5322_date());
+        let id = &row.log_id;
+        let mut text = format!(
+            "From: MAILER-DAEMON@{domain}\r\n\
+             Date: {now}\r\n\
+             Message-ID: <{id}.cancelled@{domain}>\r\n\
+             Subject: Scheduled message cancelled\r\n\
+             Auto-Submitted: auto-generated\r\n\
+             MIME-Version: 1.0\r\n\
+             Content-Type: text/plain; charset=utf-8\r\n\
+             Content-Transfer-Encoding: 8bit\r\n\r\n\
+             Your scheduled message will not be sent. It was moved, replaced or deleted\r\n\
+             in a mail program, or removed from the server's queue.\r\n\r\n\
+             To send it, open it in Drafts or in the folder that it was moved to.\r\n\
+             Moving it back to Scheduled does not schedule it again.\r\n\r\n\
+             Scheduled for: {due}\r\n"
+        );
+        for to in envelope.into_iter().flat_map(|envelope| &envelope.rcpt_to) {
+            text.extend(["Recipient: ", to.email.as_str(), "\r\n"]);
+        }
+        let inbox = MailboxRef::Name(MailboxName::inbox());
+        let appended = self.append(row.account, inbox, text.into_bytes(), SystemFlags::NONE);
+        if let Err(refusal) = appended.await? {
+            tracing::info!(mail = %id, %refusal, "cannot tell the sender that a scheduled message was cancelled");
+        }
+        Ok(())
+    }
+}
