@@ -15,7 +15,7 @@ use mailrook_trace::note_for;
 use mailrook_types::{AccountId, Flags, MailboxName};
 
 use super::{
-    LocalTransport, deduplication_key, final_prefix,
+    LocalTransport, deduplication_key, final_prefix, internal_date,
     resolution::{AddressTargets, account_record},
     results::{missing_result, refused_result, store_error_result, to_delivery_result},
 };
@@ -70,7 +70,7 @@ impl LocalTransport {
         };
         let delivery = DeliveryRequest {
             message: Arc::clone(message),
-            received: super::internal_date(envelope),
+            received: internal_date(envelope),
             key: Some(deduplication_key(attempt)),
             // The shard requires scripts to have run only for transmissions, which have a start.
             begun: actions.is_some().then(TransmissionBegin::now),

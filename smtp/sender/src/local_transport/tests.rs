@@ -556,7 +556,7 @@ async fn scheduled_mail_is_dated_by_its_delivery() {
     until_jobs(&twin, 0).await;
     let account = twin.account_by_address(&address("user@example.test")).await;
     let account = account.unwrap().unwrap().id;
-    let store: &dyn mailrook_store_api::Mailstore = &twin;
+    let store: &dyn Mailstore = &twin;
     let inbox = store.status(account, MailboxRef::Name(MailboxName::inbox()));
     let inbox = inbox.await.unwrap().unwrap().id;
     let none = mailrook_types::SystemFlags::NONE;
