@@ -41,7 +41,7 @@ pub(super) fn judge_versions(
         notes.add(
             Severity::Warning,
             "A node still runs 0.2.0, which can delete the removed mail that migrations keep.",
-            "Upgrade that node now. `mailrook cluster status` shows each node's version.",
+            "Upgrade that node now. On each node, `mailrook status` shows its version.",
         );
     }
 }
