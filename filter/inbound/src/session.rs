@@ -264,6 +264,10 @@ impl mail_filter::FilterSession for SpamFilterSession {
         })
     }
 
+    fn has_hooks(&self) -> bool {
+        self.hooks.is_some()
+    }
+
     fn original_client(&self, peer: Option<IpAddr>, message: &[u8]) -> Option<IpAddr> {
         let filtering = &self.client.filtering;
         match filtering.is_gateway {
