@@ -39,10 +39,12 @@ test("Firefox signs in, searches, reads, writes, recovers a draft, and signs out
   await expectSoon(() => page.locator(".row-subject").allTextContents(), ["Menu soup"]);
   await page.locator(".row a").click();
   const frame = page.locator(".message iframe");
-  await expectSoon(
-    () => frame.evaluate((of: HTMLIFrameElement) => of.contentDocument?.body?.textContent.trim()),
-    "Fresh soup",
-  );
+  const expectMessage = () =>
+    expectSoon(
+      () => frame.evaluate((of: HTMLIFrameElement) => of.contentDocument?.body?.textContent.trim()),
+      "Fresh soup",
+    );
+  await expectMessage();
 
   await page.locator("button.compose").click();
   await page.getByLabel("To", { exact: true }).fill(ben.user);
@@ -74,6 +76,7 @@ test("Firefox signs in, searches, reads, writes, recovers a draft, and signs out
   await sleep(SAFE_AFTER_MS);
   assert.doesNotMatch((await written())[0]?.text ?? "", /figs/);
   await page.reload();
+  await expectMessage();
   await editor.getByText("and figs").waitFor();
   await button("Send").click();
   await expectSoon(places, ["sent menü.txt"]);
@@ -85,5 +88,9 @@ test("Firefox signs in, searches, reads, writes, recovers a draft, and signs out
   const status = () =>
     page.evaluate(async () => (await fetch("/jmap/session", { headers: { "X-Mailrook": "1" } })).status);
   await expectSoon(() => status().catch(() => 0), 401);
-  assert.deepEqual(errors, []);
+  // Firefox also reports an interrupted load as a script error, and the client restarts that of a slow frame.
+  assert.deepEqual(
+    errors.filter((error) => !error.includes("A ServiceWorker intercepted")),
+    [],
+  );
 });
