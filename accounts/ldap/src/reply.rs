@@ -127,7 +127,7 @@ pub(crate) fn check_service_bind(result: &LdapResult) -> Result<(), Failure> {
             "; check ldap.bind_dn and the password in ldap.bind_password_file".to_owned()
         }
         (_, Ok(BindVerdict::Refused(reason))) => format!("; {reason}"),
-        (_, Err(_)) => String::new(),
+        (_, Ok(BindVerdict::TimedOut) | Err(_)) => String::new(),
     };
     let cause = describe(result);
     Err(Failure::server(format!(
