@@ -19,6 +19,7 @@ WORDS_MAX = 70_000
 START_WORDS_MAX = 6_000
 GENERATED_PAGE = DOCS / "reference/commands.md"
 GENERATED_BLOCK = re.compile(r"<!-- generated .*?<!-- end -->", re.DOTALL)
+OUTPUT_BLOCK = re.compile(r"^ *```output\n.*?^ *```$", re.DOTALL | re.MULTILINE)
 # Releases up to 0.2.0 send their users to these pages. Each remains as a one-line pointer, for
 # readers of the repository and the package, whom the redirects in book.toml do not reach.
 POINTERS = [
@@ -85,9 +86,14 @@ def stale_pointers() -> Iterator[str]:
             yield f"{pointer}: to agree with book.toml, this file must read: {text}"
 
 
+def written_words(page: Path) -> int:
+    """Counts words as `wc -w` does, without generated blocks and the output of commands."""
+    return len(OUTPUT_BLOCK.sub("", GENERATED_BLOCK.sub("", page.read_text())).split())
+
+
 def over_budget(label: str, pages: list[Path], limit: int) -> Iterator[str]:
-    """Counts written words as `wc -w` does, and prints the count."""
-    words = sum(len(GENERATED_BLOCK.sub("", page.read_text()).split()) for page in pages)
+    """Prints the number of written words, and reports any excess."""
+    words = sum(map(written_words, pages))
     print(f"{words:,} of {limit:,} words {label}", file=sys.stderr)
     if words > limit:
         yield f"cut {words - limit:,} words {label}"

@@ -3,6 +3,7 @@
 Each line of an `sh` block must succeed. A `toml` or `ini` block is appended to the file that its
 first line names. Both apply to the machine `mail`, unless a comment ends like "on mail2 and mail3";
 install.md applies to all machines. A command in the prose must also occur in a block.
+An `output` block is skipped.
 
 The differences from a real installation are:
 - The commands in NOT_RUN_HERE are left out, and PROGRAM stands in for the result of the build.
@@ -77,6 +78,8 @@ def read_steps():
         mentioned.update(" ".join(span.split()) for span in PROSE_COMMAND.findall(prose))
         default = list(machines.ADDRESSES) if page == "install" else ["mail"]
         for language, block in BLOCK.findall(text):
+            if language == "output":
+                continue
             lines = block.replace("\\\n", "").splitlines()
             if language == "sh":
                 commands = [(line, line.split(" # ")[0].strip()) for line in lines]
