@@ -13,7 +13,6 @@ import type { GetResponse, QueryResponse } from "../../src/jmap/types.ts";
 import { launchChromium } from "../server/chromium.ts";
 import { type Account, Cluster } from "../server/cluster.ts";
 import { listenInFront } from "../server/front.ts";
-import { DOT } from "../server/mail.ts";
 import { expectAccessible } from "./accessibility.ts";
 import { fillSignIn } from "./everyday-tasks.ts";
 
@@ -119,7 +118,7 @@ test("a contact's photo is chosen and removed", { skip }, async () => {
   await button("Edit").click();
   await choose(Buffer.from("text"));
   await page.getByText("Choose a JPEG").waitFor();
-  await choose(Buffer.from(DOT));
+  await choose(await button("Save").screenshot());
   await page.getByAltText("Photo").waitFor();
   assert.equal(await savedPhotos(), 1);
   await button("Edit").click();
