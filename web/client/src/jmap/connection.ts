@@ -215,7 +215,7 @@ export class Connection {
       request.onload = () => {
         if (request.status === 401) isSignedOut.value = true;
         if (request.status === 200 || request.status === 201) resolve(request.response);
-        else if (isTransient(request.status)) resolve(null);
+        else if (isTransient(request.status) || request.response?.limit === "maxConcurrentUpload") resolve(null);
         else reject(new Error(`${request.status}`));
       };
       request.onerror = () => resolve(null);

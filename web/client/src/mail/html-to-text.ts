@@ -1,4 +1,5 @@
 /** Plain-text form of the HTML in the editor: one line for each line that the writer sees. */
+import { listStyleOf, markerOf } from "./list-markers.ts";
 import { isHidden } from "./sanitized-html.ts";
 
 const BLOCKS =
@@ -50,6 +51,11 @@ function scriptMark(element: HTMLElement): string {
   const position = element.style.verticalAlign || element.localName;
   const mark = /^sup(er)?$/.test(position) ? "^" : position === "sub" ? "_" : "";
   return mark && /[\p{L}\p{N}]/u.test(element.textContent ?? "") ? mark : "";
+}
+
+function integerOf(element: Element, attribute: string): number | null {
+  const value = Number.parseInt(element.getAttribute(attribute) ?? "", 10);
+  return Number.isSafeInteger(value) ? value : null;
 }
 
 const STRIKE_MARK = "~~";
@@ -147,15 +153,21 @@ class LineWriter {
   }
 
   private addList(list: HTMLElement, isPreserved: boolean): void {
-    let number = list instanceof HTMLOListElement ? list.start : null;
+    const listStyle = listStyleOf(list) || (list.localName === "ol" ? "decimal" : "disc");
+    const step = list.hasAttribute("reversed") ? -1 : 1;
+    let number = integerOf(list, "start") ?? (step < 0 ? list.querySelectorAll(":scope > li").length : 1);
     for (const child of list.childNodes) {
       const item = new LineWriter();
       if (child instanceof HTMLElement && !isHidden(child)) item.addElement(child, preservesSpace(child, isPreserved));
       else if (child instanceof Text) item.addText(child.data, false);
       item.endBlock();
-      if (item.lines.length === 0) continue;
       // The editor nests a list as a sibling of the items, not inside one.
-      const marker = child.nodeName !== "LI" ? "  " : number === null ? "• " : `${number++}. `;
+      let marker = "  ";
+      if (child instanceof HTMLLIElement && !isHidden(child)) {
+        number = integerOf(child, "value") ?? number;
+        marker = `${markerOf(number, listStyleOf(child) || listStyle)} `.trimStart();
+        number += step;
+      }
       this.addLines(item.lines.map((line, index) => (index === 0 ? marker : " ".repeat(marker.length)) + line));
     }
   }

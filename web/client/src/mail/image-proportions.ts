@@ -3,7 +3,7 @@
 const UNIT_PX: Record<string, number> = { px: 1, in: 96, pt: 96 / 72, cm: 96 / 2.54, mm: 96 / 25.4 };
 
 /** Zero unless the length is absolute. */
-function pixels(length: string): number {
+export function pixels(length: string): number {
   const [, number, unit = "px"] = /^([\d.]+)([a-z]+)?$/.exec(length) ?? [];
   return Number(number) * (UNIT_PX[unit] ?? 0) || 0;
 }

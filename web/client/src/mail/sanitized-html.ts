@@ -37,7 +37,7 @@ const VIEWPORT_LENGTH = /(?<=[\s:(,])(-?[\d.]{1,8})[sld]?v(?:h|b|min|max)\b/gi;
 const VIEWPORT_HEIGHT_PX = 600;
 
 /** Limit on image data inserted into one message, whose elements may all reference the same large image. */
-const PLACED_CHARS_MAX = 60_000_000;
+export const PLACED_CHARS_MAX = 60_000_000;
 const COLOURS = /(^|[\s;{"])(background|background-color|color)\s*:|bgcolor=/i;
 
 /** Allowed link targets. A URL without a scheme would resolve to this site. */
@@ -90,13 +90,17 @@ function prepareImages(body: HTMLElement, embedded: EmbeddedImages, remote: Remo
       if (data && placedChars <= PLACED_CHARS_MAX) image.setAttribute("src", data);
     };
     for (const name of ["srcset", "src", "data-cid", "data-remote-src"]) image.removeAttribute(name);
-    // The editor restores `src` from these two attributes when the message is forwarded.
+    // The editor restores `src` from `data-remote-src` when text is copied from the message.
     if (source.toLowerCase().startsWith("cid:")) {
       image.dataset.cid = decodeCid(source.slice(4));
       place(embedded.get(image.dataset.cid));
     } else if (source.toLowerCase().startsWith("data:image/")) place(source);
     else if (wantImage(remote, source, place)) image.dataset.remoteSrc = source;
   }
+}
+
+export function withFixedViewport(style: string): string {
+  return style.replace(VIEWPORT_LENGTH, (_, share) => `${(share * VIEWPORT_HEIGHT_PX) / 100}px`);
 }
 
 /** Strips URLs from styles and backgrounds. */
@@ -116,8 +120,7 @@ function prepareStyles(body: HTMLElement, remote: RemoteImages): void {
     normalizeEscapes(style)
       .replace(/@import[^;]*;?|@font-face[^}]*\}?/gi, " ")
       .replace(ADDRESS_IN_STYLE, propertyFor);
-  const prepare = (style: string) =>
-    withoutAddresses(style).replace(VIEWPORT_LENGTH, (_, share) => `${(share * VIEWPORT_HEIGHT_PX) / 100}px`);
+  const prepare = (style: string) => withFixedViewport(withoutAddresses(style));
   for (const sheet of body.querySelectorAll("style")) sheet.textContent = prepare(sheet.textContent ?? "");
   for (const part of [body, ...body.querySelectorAll<HTMLElement>("[style], [background]")]) {
     const [style, background] = [part.getAttribute("style"), part.getAttribute("background")];
@@ -144,6 +147,21 @@ export function createPurifier(view: Window & typeof globalThis = window) {
   return purifier;
 }
 
+/** The `<body>` without active content, its style sheets first. It may still name remote resources. */
+export function purifiedBody(purifier: ReturnType<typeof createPurifier>, html: string): HTMLElement {
+  const page = purifier.sanitize(html, {
+    USE_PROFILES: { html: true },
+    FORBID_TAGS: FORBIDDEN_TAGS,
+    FORBID_ATTR: ["autofocus", "tabindex", "accesskey", "contenteditable"],
+    ADD_TAGS: ["style"],
+    WHOLE_DOCUMENT: true,
+    RETURN_DOM: true,
+  });
+  const body = page?.querySelector("body") ?? document.implementation.createHTMLDocument().body;
+  body.prepend(...(page?.querySelectorAll("head style") ?? []));
+  return body;
+}
+
 export interface SanitizeOptions {
   embedded?: EmbeddedImages;
   /** Window under whose Content Security Policy the HTML is parsed. */
@@ -152,16 +170,7 @@ export interface SanitizeOptions {
 
 export function sanitizeHtml(html: string, options: SanitizeOptions = {}): SanitizedHtml {
   const { embedded = new Map(), view = window } = options;
-  const page = createPurifier(view).sanitize(html, {
-    USE_PROFILES: { html: true },
-    FORBID_TAGS: FORBIDDEN_TAGS,
-    FORBID_ATTR: ["autofocus", "tabindex", "accesskey", "contenteditable"],
-    ADD_TAGS: ["style"],
-    WHOLE_DOCUMENT: true,
-    RETURN_DOM: true,
-  });
-  const body = page?.querySelector("body") ?? document.createElement("body");
-  body.prepend(...(page?.querySelectorAll("head style") ?? []));
+  const body = purifiedBody(createPurifier(view), html);
   const remoteImages: RemoteImages = new Map();
   const hasOwnColours = COLOURS.test(body.outerHTML) || body.querySelector("font[color]") !== null;
   prepareImages(body, embedded, remoteImages);

@@ -7,9 +7,18 @@ import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
 import { unansweredSince } from "../jmap/http.ts";
 import { isRecipient } from "../mail/addresses.ts";
 import { FileTooLarge } from "../mail/composition.ts";
-import { type Draft, fileOf, type Picture, isAttachmentForgotten, isBlank, newCid, signatureHtml } from "../mail/drafts.ts";
+import {
+  type Draft,
+  fileOf,
+  isAttachmentForgotten,
+  isBlank,
+  newCid,
+  type Picture,
+  signatureHtml,
+} from "../mail/drafts.ts";
 import { dataUrl } from "../mail/embedded-images.ts";
 import { delayMsMax } from "../mail/scheduled.ts";
+import { sentTextOfHtml } from "../outgoing/sent-text.ts";
 import { t } from "../texts/index.ts";
 import { useBackButton } from "./back-button.ts";
 import { HeaderFields } from "./composer-fields.tsx";
@@ -18,7 +27,6 @@ import { type ComposerWindow, composersOf } from "./composers.ts";
 import { useApp } from "./context.ts";
 import { keyBuffer } from "./drafts.ts";
 import { Editor } from "./editor.tsx";
-import { sentTextOfHtml } from "../outgoing/sent-text.ts";
 import { Icon, IconButton } from "./icons.tsx";
 import { PlainEditor, toggleFormat } from "./plain-editor.tsx";
 import { SendLater } from "./send-later.tsx";

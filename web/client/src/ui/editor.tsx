@@ -1,11 +1,15 @@
 /** Rich-text editor for messages and signatures, based on Squire. */
+
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
-import { useLayoutEffect, useRef } from "preact/hooks";
+import { useLayoutEffect, useMemo, useRef } from "preact/hooks";
 import Squire from "squire-rte";
-import type { SentText } from "../mail/drafts.ts";
+import type { Picture, SentText } from "../mail/drafts.ts";
+import { updateDirections } from "../outgoing/direction.ts";
+import { sentText } from "../outgoing/sent-text.ts";
+import { shortcutKey } from "../shortcut-key.ts";
 import { t } from "../texts/index.ts";
-import { sanitizeToFragment, sentText } from "./editor-html.ts";
+import { PasteHandler } from "./editor-paste.ts";
 import { IconButton } from "./icons.tsx";
 import { LinkDialog } from "./link-dialog.tsx";
 import { replaceSignature } from "./signature.ts";
@@ -39,6 +43,8 @@ interface EditorProps {
   onChange: (html: string, sent: SentText) => void;
   /** Resolves to the attributes of the `<img>` to insert, or to null if the picture is refused. */
   onImage: (file: File) => Promise<{ src: string } | null>;
+  /** Receives the pictures in pasted and dropped HTML. */
+  onPictures?: (pictures: Picture[]) => void;
   /** Takes pasted and dropped files as attachments. Without it, all files are treated as pictures. */
   onFiles?: (files: File[]) => void;
 }
@@ -52,6 +58,7 @@ export function Editor({
   onStart,
   onChange,
   onImage,
+  onPictures,
   onFiles,
 }: EditorProps) {
   const isLinking = useSignal(false);
@@ -59,12 +66,24 @@ export function Editor({
   const root = useRef<HTMLDivElement>(null);
   const squire = useRef<Squire | null>(null);
   const known = useRef("");
+  const pastes = useMemo(() => new PasteHandler(), []);
+  const hasMissingPictures = useSignal(false);
+  const hasRemotePictures = useSignal(false);
+
+  function followEdit(editor: Squire) {
+    const text = editor.getRoot();
+    editor.modifyDocument(() => updateDirections(text));
+    hasMissingPictures.value = text.querySelector("img[data-missing]") !== null;
+    hasRemotePictures.value = text.querySelector("img[data-remote-src]") !== null;
+  }
 
   useLayoutEffect(() => {
     if (!root.current) return;
-    const editor = new Squire(root.current, { sanitizeToDOMFragment: sanitizeToFragment });
+    pastes.watch(root.current);
+    const editor = new Squire(root.current, { sanitizeToDOMFragment: pastes.toFragment });
     squire.current = editor;
     const read = () => {
+      followEdit(editor);
       const edited = editor.getHTML();
       // Initialisation also fires an input event.
       if (edited === known.current) return;
@@ -72,6 +91,10 @@ export function Editor({
       onChange(edited, sentText(editor.getRoot()));
     };
     editor.addEventListener("input", read);
+    editor.addEventListener("willPaste", (event) => {
+      const { fragment } = (event as CustomEvent<{ fragment?: DocumentFragment }>).detail;
+      if (fragment) pastes.prepare(editor, fragment, onPictures);
+    });
     editor.addEventListener("pasteImage", (event) => {
       const { clipboardData } = (event as CustomEvent<{ clipboardData: DataTransfer }>).detail;
       const files = [...clipboardData.files];
@@ -93,7 +116,9 @@ export function Editor({
     const { children: blocks } = editor.getRoot();
     const { startContainer } = editor.getSelection();
     const index = known.current ? [...blocks].findIndex((block) => block.contains(startContainer)) : -1;
+    pastes.forget();
     editor.setHTML(html);
+    followEdit(editor);
     editor.moveCursorToStart();
     // The caret returns to the end of its paragraph.
     const last = blocks[index] && document.createTreeWalker(blocks[index], NodeFilter.SHOW_TEXT).lastChild();
@@ -146,9 +171,8 @@ export function Editor({
         tabIndex={0}
         aria-multiline="true"
         aria-label={label}
-        dir="auto"
         onKeyDown={(event) => {
-          if (event.key !== "k" || !(event.ctrlKey || event.metaKey)) return;
+          if (shortcutKey(event) !== "k" || !(event.ctrlKey || event.metaKey)) return;
           event.preventDefault();
           isLinking.value = true;
         }}
@@ -161,6 +185,12 @@ export function Editor({
         }}
       />
       {children}
+      {hasMissingPictures.value && (
+        <p class="warning picture-note" role="alert">
+          {t("picturesMissing")}
+        </p>
+      )}
+      {hasRemotePictures.value && <p class="muted picture-note">{t("picturesLinked")}</p>}
       <div class="formats" role="toolbar" aria-label={t("formatting")}>
         <button
           type="button"

@@ -11,7 +11,8 @@ import { Editor } from "./editor.tsx";
 import { logoOf } from "./logo.ts";
 
 /** Pictures stay `data:` URLs here, and become parts of each message that is sent. */
-function signaturesOf({ html, text }: SentText): Pick<Identity, "textSignature" | "htmlSignature"> {
+function signaturesOf({ html: sent, text, pictures }: SentText): Pick<Identity, "textSignature" | "htmlSignature"> {
+  const html = pictures.reduce((html, { cid, data }) => html.replaceAll(`"cid:${encodeURI(cid)}"`, `"${data}"`), sent);
   const textSignature = text.trimEnd();
   return { textSignature, htmlSignature: textSignature || html.includes("<img") ? html : "" };
 }

@@ -3,8 +3,8 @@ import { useLayoutEffect, useRef } from "preact/hooks";
 import { readStored, writeStored } from "../jmap/storage.ts";
 import type { Composition } from "../mail/composition.ts";
 import { type Draft, isLogo, type SentText, textToHtml } from "../mail/drafts.ts";
+import { sentTextOfHtml } from "../outgoing/sent-text.ts";
 import { t } from "../texts/index.ts";
-import { sentTextOfHtml } from "./editor-html.ts";
 
 const PREFERENCE_KEY = "mailrook.writesPlainText";
 
@@ -16,7 +16,7 @@ function asPlain(draft: Draft, { text, pictures }: SentText): Draft {
     return isKept ? { ...file, cid: null, wasInline: true } : [];
   });
   // The conversion trims the empty lines that are there to write in.
-  const room = draft.html.startsWith("<div><br></div>") && text.trim() ? "\n\n" : "";
+  const room = /^<div( dir="\w+")?><br><\/div>/.test(draft.html) && text.trim() ? "\n\n" : "";
   return { ...draft, attachments, text: text.trim() ? room + text : "" };
 }
 

@@ -11,9 +11,8 @@ import { type QuotedContent, quotedContent, withWholeText } from "../mail/quoted
 import type { MailStore } from "../mail/store.ts";
 import { ownCopies } from "../mail/transfer.ts";
 import { withoutBcc } from "../mail/without-bcc.ts";
+import { sentTextOfHtml } from "../outgoing/sent-text.ts";
 import { mediumDate, t } from "../texts/index.ts";
-import { sentTextOfHtml } from "./editor-html.ts";
-import { inlineStyles } from "./inline-styles.ts";
 import { withPlainQuote } from "./plain-editor.tsx";
 
 /** Header block of a forwarded message, in the format that mail clients write and recognise. */
@@ -49,7 +48,7 @@ async function quotationOf(
     };
   }
   const whole = (await unpackContainers(connection, await withWholeText(connection, email), true)).email;
-  const { html, attachments } = await quotedContent(connection, whole, kind === "forward", inlineStyles);
+  const { html, attachments } = await quotedContent(connection, whole, kind === "forward");
   const quote =
     kind === "forward"
       ? `<div>${forwardedHead(email)}</div><div><br></div><div>${html}</div>`

@@ -1,5 +1,5 @@
 /** Replaces the signature in the rich-text editor when the sender changes. */
-import { sanitizeToFragment } from "./editor-html.ts";
+import { editorFragment } from "./editor-html.ts";
 
 /** Text and pictures of a node, whatever the editor has done to its markup. */
 function contentOf(node: Node): string {
@@ -27,9 +27,9 @@ function isolate(element: Element, signature: string): boolean {
 
 /** `before` and `after` come from `signatureHtml`. An edited signature is the user's text, and stays. */
 export function replaceSignature(root: HTMLElement, before: string, after: string): void {
-  const next = sanitizeToFragment(after);
+  const next = editorFragment(after);
   const marked = [...root.querySelectorAll(":scope > [data-signature]")];
-  const signature = contentOf(sanitizeToFragment(before));
+  const signature = contentOf(editorFragment(before));
   // In another client's draft, the quote starts with the line that introduces it.
   const quote =
     root.querySelector(":scope > [data-quote]") ?? root.querySelector(":scope > blockquote")?.previousSibling;
