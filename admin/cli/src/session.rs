@@ -100,7 +100,7 @@ fn list(context: &Context, first: AdminCall<SessionPage>) -> Result<(), CliError
             "ID", "USER", "SERVICE", "CLIENT", "TLS", "SINCE", "ACTIVITY", "SHARD", "LEADER",
             "RESUMED",
         ];
-        let connections = table(&heads, &rows, "No clients are connected.");
+        let connections = table(&heads, &rows, "No matching clients are connected.");
         if all.browsers.is_empty() {
             return connections;
         }

@@ -73,7 +73,7 @@ fn session_survives_failover_and_is_listed_and_killed_from_any_node() {
         .collect();
     assert_eq!(listed, expected, "{list}");
     let (_, table, _) = dev.admin_of(asked, &["session", "list", "--protocol", "pop3"]);
-    assert_eq!(table.trim(), "No clients are connected.");
+    assert_eq!(table.trim(), "No matching clients are connected.");
 
     // Kill the shard's leader: the session continues, and its delay is recorded.
     let leader = leader_of(&dev, owner);
