@@ -65,9 +65,8 @@ impl ScopedHandler<'_> {
     }
 
     /// Refuses new access to an account that the site has disabled, unless it is a team mailbox.
-    /// A site-wide role is exempt, because it may enable the account.
     pub(super) async fn check_site_disable(&self, request: &AdminRequest) -> CheckResult {
-        let Some(address) = opened_account(request).filter(|_| !self.scope.is_site()) else {
+        let Some(address) = opened_account(request) else {
             return Ok(());
         };
         let directory = &*self.handler.directory;
