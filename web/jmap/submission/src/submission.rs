@@ -13,7 +13,6 @@ use mailrook_jmap::{
     },
 };
 use mailrook_jmap_mail::{store_error, store_set_error};
-use mailrook_store_api::StoreError;
 use mailrook_types::AccountId;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -281,7 +280,7 @@ impl SubmissionMethods {
 }
 
 /// Any other error would imply that nothing was sent (RFC 8620 §3.6.2).
-fn partial_failure(_: StoreError) -> MethodError {
+fn partial_failure<E>(_: E) -> MethodError {
     MethodErrorType::ServerPartialFail.into()
 }
 
