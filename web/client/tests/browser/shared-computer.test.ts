@@ -121,7 +121,7 @@ async function useMail(): Promise<void> {
   await page.keyboard.press("Escape");
   await write(marks.sent);
   await button("Send").click();
-  await page.getByText("Message sent").waitFor();
+  await page.locator(".notice").getByText("Sent", { exact: true }).waitFor();
 }
 
 async function writeInOutage(): Promise<void> {
