@@ -41,7 +41,7 @@ pub(super) async fn examine(
         notes.add(
             Severity::Advice,
             format!(
-                "Mail clients cannot discover the servers automatically: {} is missing or incorrect.",
+                "Mail clients cannot discover the servers automatically. Missing or incorrect: {}.",
                 missing.join(", ")
             ),
             format!("Publish the records that `mailrook domain dns {domain}` prints."),
