@@ -347,7 +347,11 @@ fn remove(
     let dependents = Dependents::fetch(&address, context)?;
     let removed = [&address].into_iter().chain(&dependents.sole_target_of);
     let settings = address_settings(removed.cloned().collect(), true, context)?;
-    let mut effects = dependents.account_removal()
+    let routes = match alias_to.is_empty() {
+        true => dependents.account_removal(),
+        false => dependents.account_replacement(),
+    };
+    let mut effects = routes
         + &settings_removal(&settings)
         + &super::queue::leftover_mail(&address, context)
         + account_sync::removal_note(&address, context);

@@ -142,6 +142,22 @@ impl Dependents {
         .concat()
     }
 
+    /// Describes the effects of replacing an account with an alias, one per line.
+    pub fn account_replacement(&self) -> String {
+        [
+            line("Aliases that lose this target", &self.aliases),
+            line(
+                "Aliases that are redirected too, with their grants",
+                &self.sole_target_of,
+            ),
+            line(
+                "Domains whose catch-all is redirected too",
+                &self.catch_alls,
+            ),
+        ]
+        .concat()
+    }
+
     /// Describes the effects of removing an alias, one per line. The server leaves an alias's
     /// dependents unchanged.
     pub fn alias_removal(&self) -> String {

@@ -460,7 +460,8 @@ pub enum MetaCommand {
         /// New verifier. That of an LDAP password cannot change.
         verifier: Vec<u8>,
     },
-    /// Removes an account, and makes its address an alias; if that is refused, does neither. Needs
+    /// Removes an account, and makes its address an alias; if that is refused, does neither.
+    /// Catch-alls, and aliases without other targets, keep the address. Needs
     /// [`Feature::AccountReplacement`](mailrook_types::Feature::AccountReplacement).
     ReplaceAccount {
         /// Address of the account.

@@ -71,6 +71,10 @@ impl CommandHandler<'_, '_> {
         let record = self.require_account(&address)?;
         // Do this before removing the account, while its subaddresses still resolve to it.
         self.replace_target(&record.address, None)?;
+        self.delete_account(record)
+    }
+
+    fn delete_account(&mut self, record: AccountRecord) -> HandlerResult {
         self.unlink_account(&record)?;
         self.end_move_of(record.id)?;
         self.replace_policy_subject(&PolicySubject::Account(record.id), None)?;
@@ -100,7 +104,9 @@ impl CommandHandler<'_, '_> {
         targets: Vec<Address>,
     ) -> HandlerResult {
         self.atomically(|handler| {
-            let removed = handler.remove_account(address.clone())?;
+            let record = handler.require_account(&address)?;
+            handler.leave_groups(&record.address)?;
+            let removed = handler.delete_account(record)?;
             handler.add_alias(address, targets)?;
             Ok(removed)
         })

@@ -128,6 +128,23 @@ impl CommandHandler<'_, '_> {
         Ok(())
     }
 
+    /// Removes an account's address, and its subaddresses, from the aliases that have other targets.
+    pub(super) fn leave_groups(&mut self, member: &Address) -> Result<(), HandlerError> {
+        let referrers = self.tables().referrers_in_all_domains(member, usize::MAX)?;
+        let own: HashSet<_> = referrers.iter().map(|of| key::folded(&of.target)).collect();
+        let is_other = |target: &Address| !own.contains(&key::folded(target));
+        for referrer in &referrers {
+            let ReferrerKind::Alias(address) = &referrer.from else {
+                continue;
+            };
+            let alias = self.tables().alias(address)?;
+            if alias.is_some_and(|alias| alias.targets.iter().any(is_other)) {
+                self.replace_in_alias(address, &referrer.target, None)?;
+            }
+        }
+        Ok(())
+    }
+
     fn replace_in_alias(
         &mut self,
         address: &Address,

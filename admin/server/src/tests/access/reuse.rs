@@ -206,6 +206,42 @@ async fn account_is_replaced_with_an_alias_or_not_at_all() {
     assert_eq!(listed["aliases"][0]["targets"], json!([ANN]));
 }
 
+#[tokio::test]
+async fn replacement_keeps_the_routes_that_led_only_to_the_account() {
+    let site = site_with(&[BOB, ANN, "cy@a.test"]).await;
+    for (alias, other) in [
+        ("postmaster@a.test", BOB),
+        ("info@a.test", "bob+x@a.test"),
+        ("team@a.test", "cy@a.test"),
+    ] {
+        site.run(
+            "alias-add",
+            json!({"address": alias, "targets": [BOB, other]}),
+        )
+        .await;
+    }
+    site.run(
+        "domain-catch-all",
+        json!({"domain": "a.test", "target": BOB}),
+    )
+    .await;
+    let replace = |target: &str| json!({"address": BOB, "alias_to": [target]});
+    site.try_run("account-remove", replace("info@a.test"))
+        .await
+        .unwrap_err();
+    site.run("account-remove", replace(ANN)).await;
+    for (prefix, targets) in [
+        ("postmaster", json!([BOB])),
+        ("info", json!([BOB, "bob+x@a.test"])),
+        ("team", json!(["cy@a.test"])),
+    ] {
+        let listed = site.run("alias-list", json!({"prefix": prefix})).await;
+        assert_eq!(listed["aliases"][0]["targets"], targets, "{prefix}");
+    }
+    let listed = site.run("domain-list", json!({})).await;
+    assert_eq!(listed["domains"][0]["catch_all"], BOB);
+}
+
 /// Directory that takes seconds for each query.
 struct SlowReads(Arc<dyn AccountDirectory>);
 
