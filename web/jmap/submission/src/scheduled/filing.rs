@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use mailrook_jmap_mail::visible_copies;
 use mailrook_store_api::{
-    AppendRequest, MailstoreCalls, PreparedMessage, StoreError,
+    AdoptionRequest, MailstoreCalls, PreparedMessage, StoreError,
     budget::{MemoryUse, ResourceOwner},
     decompress_chunk,
     shard::{
-        BodyChunk, CommandRefusal, EmailRecord, EmailUpdate, MailboxInfo, MailboxRef,
-        MailboxesUpdate, account_operation,
+        AdoptionOutcome, BodyChunk, CommandRefusal, EmailRecord, EmailUpdate, MailboxInfo,
+        MailboxRef, MailboxesUpdate, MessageOrigin, QuotaUsage, UidChoice, account_operation,
     },
 };
 use mailrook_types::{AccountId, FlagUpdate, Flags, MailboxId, SpecialUse, SystemFlags, Timestamp};
@@ -53,9 +53,7 @@ impl ScheduledMail<'_> {
                 Some(MailboxesUpdate::Set(vec![drafts]))
             }
             None => {
-                return self
-                    .append_queued(row.account, jobs, envelope, drafts)
-                    .await;
+                return self.append_queued(row, jobs, envelope, drafts).await;
             }
         };
         self.update(row, flags, mailboxes).await
@@ -105,7 +103,7 @@ impl ScheduledMail<'_> {
     /// Saves the queue's copy of an expunged email as a draft.
     async fn append_queued(
         &self,
-        account: AccountId,
+        row: &ScheduledEmail,
         jobs: &HeldJobs<'_>,
         envelope: Option<&Envelope>,
         drafts: MailboxId,
@@ -113,7 +111,15 @@ impl ScheduledMail<'_> {
         let Some((shard, hash, size)) = jobs.body else {
             return Ok(());
         };
-        let (store, owner) = (self.mailstore, ResourceOwner::Account(account.0));
+        let (store, owner) = (self.mailstore, ResourceOwner::Account(row.account.0));
+        if store
+            .quota(row.account)
+            .await?
+            .as_ref()
+            .is_some_and(is_far_over_quota)
+        {
+            return Ok(());
+        }
         let pool = store.memory_pool();
         let _memory = pool.stage(MemoryUse::Jmap, owner, size.into()).await?;
         let mut raw = Vec::with_capacity(size as usize);
@@ -130,32 +136,46 @@ impl ScheduledMail<'_> {
             raw = [envelope.bcc_field(&raw).as_bytes(), raw.as_slice()].concat();
         }
         let flags = SystemFlags::DRAFT | SystemFlags::SEEN;
-        let appended = self.append(account, MailboxRef::Id(drafts), raw, flags);
-        match appended.await? {
-            // The user has deleted the message, and needs the room.
-            Ok(()) | Err(CommandRefusal::OverQuota) => Ok(()),
-            Err(refusal) => Err(refused(refusal)),
-        }
+        self.store_once(row, "draft", MailboxRef::Id(drafts), raw, flags)
+            .await
     }
 
-    pub(super) async fn append(
+    /// Stores a row's message of this `kind` like imported mail: once, and regardless of the quota.
+    pub(super) async fn store_once(
         &self,
-        account: AccountId,
+        row: &ScheduledEmail,
+        kind: &str,
         mailbox: MailboxRef,
         raw: Vec<u8>,
         flags: SystemFlags,
-    ) -> Result<Result<(), CommandRefusal>, StoreError> {
+    ) -> Result<(), StoreError> {
+        let status = self.mailstore.status(row.account, mailbox).await?;
+        let status = status.ok_or_else(|| refused(CommandRefusal::NoSuchMailbox))?;
         let threads = self.mailstore.bulk_pool();
-        let message = threads.run(account, raw.len(), move || PreparedMessage::new(&raw));
+        let message = threads.run(row.account, raw.len(), move || PreparedMessage::new(&raw));
         let message = Arc::new(message.await??);
-        let append = AppendRequest {
-            mailbox,
-            messages: vec![(message, Flags::system(flags), Timestamp::now())],
+        let identity = format!("scheduled-{kind}.{}.{}", row.log_id, row.send_at.0);
+        let uid = UidChoice::New(MessageOrigin::new(identity.as_bytes()));
+        let request = AdoptionRequest {
+            token: None,
+            mailbox: MailboxRef::Id(status.id),
+            uid_validity: status.uid_validity,
+            messages: vec![(uid, message, Flags::system(flags), Timestamp::now())],
         };
         let mut sequence = self.mailstore.open_operation_sequence().await?;
-        let appended = self.mailstore.append(&mut sequence, account, append);
-        Ok(appended.await?.map(drop))
+        let adopted = self.mailstore.adopt(&mut sequence, row.account, request);
+        let outcomes = adopted.await?.map_err(refused)?.outcomes;
+        match outcomes.contains(&AdoptionOutcome::UidUnavailable) {
+            true => Err(refused(CommandRefusal::Limit("no UID is left".to_owned()))),
+            false => Ok(()),
+        }
     }
+}
+
+/// Without this bound, scheduling and expunging mail would be a way around the quota.
+fn is_far_over_quota(usage: &QuotaUsage) -> bool {
+    let limit = usage.limit.with_trash_room().storage_bytes;
+    limit.is_some_and(|limit| usage.storage_bytes > limit)
 }
 
 pub(super) fn is_in(email: &EmailRecord, mailbox: MailboxId) -> bool {
@@ -178,4 +198,27 @@ fn moving(from: MailboxId, to: MailboxId) -> Option<MailboxesUpdate> {
 
 fn refused(refusal: CommandRefusal) -> StoreError {
     StoreError::Unacceptable(format!("cannot file a scheduled message: {refusal}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use mailrook_store_api::shard::QuotaLimit;
+
+    use super::*;
+
+    #[test]
+    fn recovered_drafts_have_as_much_room_as_the_trash() {
+        let limit = QuotaLimit {
+            storage_bytes: Some(1000 << 20),
+            messages: None,
+        };
+        for (mib, is_far) in [(1100, false), (1101, true)] {
+            let usage = QuotaUsage {
+                limit,
+                storage_bytes: mib << 20,
+                messages: 1,
+            };
+            assert_eq!(is_far_over_quota(&usage), is_far);
+        }
+    }
 }

@@ -37,10 +37,7 @@ impl ScheduledMail<'_> {
             text.extend(["Recipient: ", to.email.as_str(), "\r\n"]);
         }
         let inbox = MailboxRef::Name(MailboxName::inbox());
-        let appended = self.append(row.account, inbox, text.into_bytes(), SystemFlags::NONE);
-        if let Err(refusal) = appended.await? {
-            tracing::info!(mail = %id, %refusal, "cannot tell the sender that a scheduled message was cancelled");
-        }
-        Ok(())
+        self.store_once(row, "notice", inbox, text.into_bytes(), SystemFlags::NONE)
+            .await
     }
 }

@@ -2,7 +2,10 @@
 
 use mailrook_store_api::{
     MailstoreCalls,
-    shard::{DeliveryJobAction, EmailUpdate, MailboxesUpdate, NewMailbox, account_operation},
+    shard::{
+        AccountAdminOperation, AccountOperation, DeliveryJobAction, EmailUpdate, MailboxesUpdate,
+        NewMailbox, QuotaLimit, account_operation,
+    },
 };
 use mailrook_types::{FlagUpdate, MailboxId, MessageId, SpecialUse, SystemFlags};
 
@@ -250,4 +253,21 @@ async fn draft_of_an_expunged_message_has_its_bcc() {
     let draft = details.await.unwrap().unwrap().remove(0);
     let text = mailrook_jmap_mail::read_range(store, account, draft.hash, 0..draft.body_size);
     assert!(text.await.unwrap().starts_with(b"Bcc: far@b.test\r\n"));
+}
+
+#[tokio::test]
+async fn full_account_gets_its_draft_and_the_notice() {
+    let letter = Letter::waiting_in("Later").await;
+    letter.move_to(&[], SystemFlags::SEEN).await;
+    let shrink = AccountOperation::Account(AccountAdminOperation::SetQuota(QuotaLimit {
+        storage_bytes: Some(1),
+        messages: None,
+    }));
+    let store: &dyn Mailstore = &letter.rig.cluster;
+    let mut sequence = store.open_operation_sequence().await.unwrap();
+    let shrunk = store.execute_operation(&mut sequence, letter.rig.account, shrink);
+    shrunk.await.unwrap().unwrap();
+    letter.sweep().await;
+    letter.assert_in("Drafts", true).await;
+    assert_eq!(letter.notices().await, 1);
 }
