@@ -6,7 +6,9 @@ use crate::{
     Field, Fields, Keyword, Passage, SearchedText, TermPattern,
     address::{address_range, fold_address},
     phrase::Phrase,
-    term::{Chain, GRAM_LEN, TermKind, for_each_term, is_symbol, name_suffix, word_kind},
+    term::{
+        Chain, GRAM_LEN, TermKind, for_each_term, hashed_start, is_symbol, name_suffix, word_kind,
+    },
     token::{Token, for_each_token},
 };
 
@@ -129,6 +131,7 @@ impl KeywordMatcher {
         } else {
             if is_prefix && let Some((pattern, last)) = patterns.last_mut().zip(tokens.last()) {
                 pattern.add_completions(&last.text);
+                pattern.add_completions(&hashed_start(&last.text));
             }
             patterns.truncate(PATTERNS_MAX);
             self.necessary = patterns;

@@ -146,8 +146,15 @@ pub(crate) fn shorten(kind: TermKind, text: &str) -> Cow<'_, str> {
     let hash = text.bytes().fold(0x811c_9dc5_u32, |hash, byte| {
         (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
     });
-    let prefix = &text[..text.floor_char_boundary(HASHED_PREFIX_BYTES)];
-    Cow::Owned(format!("{prefix}#{hash:x}"))
+    Cow::Owned(format!("{}{hash:x}", hashed_start(text)))
+}
+
+/// Returns the part of a hashed text that precedes the hash.
+pub(crate) fn hashed_start(text: &str) -> String {
+    format!(
+        "{}#",
+        &text[..text.floor_char_boundary(HASHED_PREFIX_BYTES)]
+    )
 }
 
 /// True for currency signs and emoji.

@@ -281,3 +281,11 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn phrase_may_end_in_a_long_prefix_of_a_hashed_word() {
+    check(
+        "id-a1b2c3d4e5f6* = id a1b2c3d4e5f6a7b8c9d0e1f2a3b4
+        | id-a1b2c3d4e5f7* ! id a1b2c3d4e5f6a7b8c9d0e1f2a3b4",
+    );
+}

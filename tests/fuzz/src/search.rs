@@ -61,8 +61,6 @@ fn searched_text(input: &[u8]) {
     let has_all = |patterns: &[TermPattern]| {
         !patterns.is_empty() && patterns.iter().all(|pattern| has_term(&terms, pattern))
     };
-    // An index keeps only the start of an overlong word, so it cannot complete a longer prefix.
-    let has_hashed_term = terms.iter().any(|term| term.contains(&b'#'));
     for keyword in Keyword::parse_all(&search, fields)
         .iter()
         .take(KEYWORDS_MAX)
@@ -72,7 +70,7 @@ fn searched_text(input: &[u8]) {
         let is_match = matcher.matches(&text);
         if has_all(matcher.sufficient()) {
             assert!(is_match, "only an index finds {keyword:?}");
-        } else if is_match && (keyword.is_quoted || !has_hashed_term) {
+        } else if is_match {
             assert!(
                 has_all(matcher.necessary()),
                 "only a scan finds {keyword:?}"
