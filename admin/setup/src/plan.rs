@@ -203,6 +203,10 @@ pub fn decide(
     if let Some(user) = &wanted.config.user
         && !machine.has_user
     {
+        if user == "root" {
+            let text = "the server does not run as root; choose an unprivileged system user";
+            return Err(SetupRefusal::Other(text.to_owned()));
+        }
         steps.push(SetupStep::MakeUser(user.clone()));
     }
     match &wanted.certificate {
@@ -455,6 +459,14 @@ mod tests {
             port,
             cause: ClosedPortCause::Taken(Some(by)),
         }
+    }
+
+    #[test]
+    fn root_is_refused_as_the_system_user() {
+        let mut config = config("");
+        config.user = Some("root".to_owned());
+        let refusal = decide(&wanted(&config), &machine()).unwrap_err();
+        assert!(refusal.to_string().contains("unprivileged"), "{refusal}");
     }
 
     #[test]

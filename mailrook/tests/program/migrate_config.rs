@@ -177,11 +177,22 @@ fn unchecked_addresses_and_hidden_mailboxes_are_reported() {
         said
     };
     assert!(run("migrate check", 0).contains("no address was checked"));
+    let (_, printed, _) = dev.admin(&["migrate", "check"]);
+    assert!(printed.contains("The check passed."), "{printed}");
 
     // A back end that never answers.
     let old = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = old.local_addr().unwrap();
     run(&format!("backend add old --imap plaintext://{address}"), 0);
+    let server = format!("plaintext://{address}");
+    for (name, option, is_sent) in [("mta", "--smtp", false), ("mda", "--lmtp", true)] {
+        let (code, printed, said) = dev.admin(&["backend", "add", name, option, &server]);
+        assert_eq!(
+            (code, printed.contains("xclient")),
+            (0, is_sent),
+            "{printed}{said}"
+        );
+    }
     run("domain add old.test", 0);
     assert!(!run("account add --no-password ann@old.test", 0).contains("back end"));
     run("backend assign old old.test", 0);

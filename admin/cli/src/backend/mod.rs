@@ -275,7 +275,13 @@ fn show(
         result["changed"] = json!(true);
     }
     let or = |text: &Option<String>, none: &str| text.as_deref().unwrap_or(none).to_owned();
+    // XCLIENT is not sent over SMTP.
+    let takes_xclient = backend.imap.is_some()
+        || backend.pop3.is_some()
+        || backend.managesieve.is_some()
+        || matches!(backend.delivery, Some(BackendDeliveryTarget::Lmtp(_)));
     let client_address = match backend.client_address {
+        ClientAddressMethod::Xclient if !takes_xclient => "-",
         ClientAddressMethod::Xclient => "xclient",
         ClientAddressMethod::ProxyProtocol => "proxy-protocol",
         ClientAddressMethod::Off => "off",

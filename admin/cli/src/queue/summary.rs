@@ -93,7 +93,7 @@ fn senders_text(senders: &QueueSenders, queued_jobs: u64) -> String {
     text
 }
 
-/// Formats the overview: `12 messages to send (4.1 MB, 14 jobs, 1 held), oldest 3h`
+/// Formats the overview: `12 messages queued (4.1 MB, 14 jobs, 1 held), oldest 3h`
 pub(crate) fn one_line_overview(overview: &QueueOverview) -> String {
     if overview.jobs == 0 {
         return match overview.unreached.is_empty() {
@@ -110,7 +110,7 @@ pub(crate) fn one_line_overview(overview: &QueueOverview) -> String {
         .oldest_age_ms
         .map(|ms| format!(", oldest {}", format_duration_ms(ms)));
     format!(
-        "{messages} to send ({}){}",
+        "{messages} queued ({}){}",
         parts.join(", "),
         oldest.unwrap_or_default()
     )
@@ -149,7 +149,7 @@ mod tests {
         };
         assert_eq!(
             text(&overview),
-            "11 messages to send (4.1 KB, 12 jobs, 1 held), oldest 3h\n\n\
+            "11 messages queued (4.1 KB, 12 jobs, 1 held), oldest 3h\n\n\
              DESTINATION  JOBS  SENDING  OLDEST  BACKOFF  LAST RESPONSE\n\
              remote.test    12        0      3h       5m  no connection to mx.remote.test\n"
         );

@@ -76,6 +76,15 @@ impl Findings {
         }
     }
 
+    /// Like [`Findings::to_text`], with the verdict if the check passes despite findings.
+    pub(super) fn to_report(&self) -> String {
+        let mut text = self.to_text();
+        if !self.0.is_empty() && self.result().is_ok() {
+            text += "\nThe check passed. Review these findings before the cutover.";
+        }
+        text
+    }
+
     /// Fails while mail would bounce, or if an account could not be checked.
     pub(super) fn result(&self) -> Result<(), CliError> {
         let why = match self.0.keys().next() {

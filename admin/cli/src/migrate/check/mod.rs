@@ -53,7 +53,7 @@ pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<(), CliErr
     }
     context
         .output
-        .print(&findings.to_json(), || findings.to_text());
+        .print(&findings.to_json(), || findings.to_report());
     if postfix.is_none() {
         let warning = "without --postfix, no address was checked, so mail may still bounce";
         context.output.warn(warning);
