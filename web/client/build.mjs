@@ -6,16 +6,7 @@
 // A NAME that ends in `.test.ts` selects a file, also after `--test`.
 import { spawnSync } from "node:child_process";
 import { createHash } from "node:crypto";
-import {
-  copyFileSync,
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  writeFileSync,
-} from "node:fs";
+import { copyFileSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { basename, extname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { brotliCompressSync, constants } from "node:zlib";
@@ -207,8 +198,7 @@ const consolePolicy = (page) =>
   ].join("; ");
 
 /** The manual's pages that the server's advice names. Each is a symbolic link, named after its path below `docs`. */
-const manualPages = () =>
-  readdirSync(source("console/manual")).filter((name) => existsSync(source(`console/manual/${name}`)));
+const manualPages = () => readdirSync(source("console/manual"));
 
 /** Renders a page of the manual. Links and pictures become text, since the rest of the manual is not served. */
 function manualPage(name) {

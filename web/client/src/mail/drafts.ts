@@ -50,6 +50,8 @@ export interface Draft {
   text: string | null;
   /** The folded quotation, which is sent below the editor's text. */
   quote: { html: string; sent: SentText } | null;
+  /** True if the quoted or reopened message had styles that cannot be sent, such as background pictures. */
+  hasOmissions?: boolean;
   /** Set until the content of `origin` is loaded. */
   pendingQuote: "reply" | "forward" | "forwardAttached" | null;
   attachments: Attachment[];

@@ -13,6 +13,7 @@ export interface QuotedContent {
   html: string;
   /** The pictures in `html`, each with its Content-ID, and the files. */
   attachments: Attachment[];
+  hasOmissions?: boolean;
 }
 
 /** Long bodies are truncated for display, but must be sent in full. */
@@ -30,9 +31,10 @@ export async function quotedContent(connection: Connection, email: Email, hasFil
   const embedded = imagesByCid(email, images);
   const byCid = partsByCid(email);
   const bodies = new Map<BodyPart, HTMLElement>();
+  let hasOmissions = false;
   for (const segment of layOut(email, images, []).segments) {
     if (segment.kind !== "html") continue;
-    const body = normalizeHtml(segment.text, { embedded });
+    const body = normalizeHtml(segment.text, { embedded, onOmission: () => (hasOmissions = true) });
     for (const image of body.querySelectorAll("img")) {
       const part = byCid.get(image.dataset.cid ?? "");
       if (part && !isLogo(part.cid)) image.alt ||= fileName(part);
@@ -70,5 +72,5 @@ export async function quotedContent(connection: Connection, email: Email, hasFil
   // Drop a file's Content-ID: with one, recipients' clients would treat it as inline and not list it.
   const attachments = [...pictures, ...decoded.map((file) => attachmentOf(file, null))];
   const only = segments.length === 1 && segments[0] && bodies.get(segments[0].part);
-  return { html: only ? only.innerHTML : html.join(""), attachments };
+  return { html: only ? only.innerHTML : html.join(""), attachments, hasOmissions };
 }

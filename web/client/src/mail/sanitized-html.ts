@@ -16,7 +16,7 @@ export interface SanitizedHtml {
   hasOwnColours: boolean;
 }
 
-const FORBIDDEN_TAGS = [
+export const FORBIDDEN_TAGS = [
   "form",
   "input",
   "button",
@@ -191,12 +191,6 @@ export function isHidden(element: HTMLElement): boolean {
 function isShown(element: HTMLElement | null): boolean {
   if (!element) return true;
   return !isHidden(element) && getComputedStyle(element).display !== "none" && isShown(element.parentElement);
-}
-
-export function removeHidden(root: ParentNode): void {
-  for (const element of root.querySelectorAll<HTMLElement>("[hidden], [style]")) {
-    if (isHidden(element)) element.remove();
-  }
 }
 
 /** Content-IDs of the images that a sanitized body shows. */

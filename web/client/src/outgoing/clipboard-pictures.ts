@@ -1,10 +1,11 @@
 /** Finds the content of pasted pictures whose HTML names only a local file or a blob. */
 import { dataUrl } from "../mail/embedded-images.ts";
 import { decodeCid } from "../mail/sanitized-html.ts";
+import { isDownloadUrl } from "../ui/download.ts";
 import { byteOf, rasterUrl } from "./pictures.ts";
 
 /** A control word, a control symbol, a brace, or text. */
-const RTF_TOKEN = /\\([a-z]+)-?\d* ?|\\.|([{}])|([^\\{}]+)/gis;
+const RTF_TOKEN = /\\([a-z]+)(-?\d*) ?|\\.|([{}])|([^\\{}]+)/gis;
 
 /** Groups whose pictures are not in the HTML: copies for old readers, bullets, headers and footers. */
 const RTF_SKIPPED = /^(nonshppict|shprslt|listpicture|listtext|(header|footer)[lrf]?)$/;
@@ -37,7 +38,8 @@ export class ClipboardPictures {
       const file = this.files.find(({ name }) => isAlone || (name === fileName && name !== "image.png"));
       if (data) image.setAttribute("src", data);
       else if (file) this.fillLater(image, dataUrl(file, file.type));
-      else if (source.startsWith(`blob:${location.origin}/`)) this.fillLater(image, readBlob(source));
+      else if (source.startsWith(`blob:${location.origin}/`) && !isDownloadUrl(source))
+        this.fillLater(image, readBlob(source));
     }
   }
 
@@ -64,12 +66,14 @@ export function withVmlPictures(html: string): string {
 function rtfPictures(rtf: string): string[] {
   const pictures: string[][] = [];
   const groups: { isSkipped?: boolean; digits?: string[] }[] = [];
-  for (const [, word = "", brace, text] of rtf.matchAll(RTF_TOKEN)) {
+  for (const [, word = "", parameter, brace, text] of rtf.matchAll(RTF_TOKEN)) {
     const group = groups.at(-1) ?? {};
     if (brace === "{") groups.push({ isSkipped: group.isSkipped });
     else if (brace) groups.pop();
     else if (text) group.digits?.push(text.replace(/[^\da-f]/gi, ""));
     else if (RTF_SKIPPED.test(word)) group.isSkipped = true;
+    // The data includes what the author has cut off, so the picture stays missing.
+    else if (word.startsWith("piccrop") && Number(parameter) > 0) group.digits = undefined;
     else if (word === "pict" && !group.isSkipped) {
       group.digits = [];
       pictures.push(group.digits);

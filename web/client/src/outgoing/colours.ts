@@ -6,9 +6,9 @@ const DARK_MAX = 0.25;
 const LIGHT_MIN = 0.75;
 
 /** Chromium and Safari write the page's computed style, with this property, on the outermost elements that they copy. */
-const COPIED_FROM_PAGE = "[style*=-webkit-text-stroke-width]:not(pre, table)";
+export const COPIED_FROM_PAGE = "[style*=-webkit-text-stroke-width]:not(pre, table)";
 
-const WITH_BACKGROUND_PICTURE = '[background], [style*="url("]';
+export const WITH_BACKGROUND_PICTURE = '[background], [style*="url("]';
 
 let parser: CanvasRenderingContext2D | null = null;
 
@@ -36,14 +36,21 @@ export function restoreContrast(body: HTMLElement, isExcerpt: boolean): void {
   visit(body, "");
 }
 
+/** `#rrggbb` for an opaque sRGB colour; empty for one that is missing, unknown or transparent. */
+export function canonicalColour(colour: string): string {
+  parser ??= document.createElement("canvas").getContext("2d");
+  // System colours would be resolved in the writer's theme, and `currentcolor` as black.
+  if (!parser || !colour || /text$|^currentcolor$/i.test(colour)) return "";
+  parser.fillStyle = "transparent";
+  const transparent = parser.fillStyle;
+  parser.fillStyle = colour;
+  return parser.fillStyle === transparent ? "" : parser.fillStyle;
+}
+
 /** NaN for a colour that is missing, unknown or mostly transparent. */
 function brightness(colour: string): number {
-  parser ??= document.createElement("canvas").getContext("2d");
-  // System colours would be resolved in the writer's theme.
-  if (!parser || !colour || /text$/i.test(colour)) return Number.NaN;
-  parser.fillStyle = "transparent";
-  parser.fillStyle = colour;
-  const parsed = parser.fillStyle;
+  const parsed = canonicalColour(colour);
+  if (!parsed) return Number.NaN;
   const numbers = parsed.startsWith("#")
     ? parsed.match(/\w\w/g)?.map((hex) => Number.parseInt(hex, 16))
     : parsed.match(/[\d.]+/g)?.map(Number);

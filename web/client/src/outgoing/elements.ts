@@ -21,6 +21,9 @@ const DEFAULT_STYLES = Object.entries({
   nobr: "white-space:nowrap;",
 });
 
+/** Other programs' data attributes hold what the writer cannot see, such as a spreadsheet's formulas. */
+const UNSENT_ATTRIBUTE = /^(class|id|role|popover|inert|data-(?!(cid|remote-src|missing|signature|quote)$).*)$/;
+
 /** Sizes 1 to 7 of `<font>`. */
 const FONT_SIZES_PX = [10, 13, 16, 18, 24, 32, 48];
 
@@ -45,7 +48,7 @@ export function wrapBody(body: HTMLElement): void {
 export function simplifyElements(body: HTMLElement): void {
   // Children come first, so that a parent sees which of them have become blocks.
   for (const element of [...body.querySelectorAll<HTMLElement>("*")].reverse()) {
-    for (const name of ["class", "id", "role", "popover"]) element.removeAttribute(name);
+    for (const name of element.getAttributeNames()) if (UNSENT_ATTRIBUTE.test(name)) element.removeAttribute(name);
     // A relative link would lead nowhere.
     const href = element.getAttribute("href")?.replace(/^\/\//, "https://") ?? "";
     if (/^(#|[a-z]+:)/i.test(href)) element.setAttribute("href", href);

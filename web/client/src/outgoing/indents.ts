@@ -8,20 +8,17 @@ const MARKER_ROOM_PX_MIN = 15;
 
 const FONT_SIZE_PX = 16;
 
-/** Pages hide text by moving it at least this far. */
-const OFF_SCREEN_PX = -999;
+/** Styles that draw outside an element's place. Pasted or quoted text must not cover the writer's. */
+const DISPLACING =
+  /^(position|transform|translate|rotate|scale|offset-|outline-|(box|text)-shadow|filter|border-image-outset)/;
 
 export function keepOnPage(body: HTMLElement): void {
   for (const element of body.querySelectorAll<HTMLElement>("[style]")) {
     const { style } = element;
-    if (style.position) {
-      const isOffScreen = Math.min(length(style.left), length(style.top)) <= OFF_SCREEN_PX;
-      if (isOffScreen || (style.width === "1px" && style.overflow === "hidden")) element.remove();
-      // Gmail and Outlook ignore positions, and a quotation must not cover the reply.
-      style.position = "";
-    }
-    for (const margin of ["marginTop", "marginLeft", "marginRight", "marginInlineStart"] as const) {
-      if (style[margin].startsWith("-")) style[margin] = "0";
+    for (const name of [...style]) {
+      const value = style.getPropertyValue(name);
+      if (DISPLACING.test(name) && !/^(initial|0)$/.test(value)) style.removeProperty(name);
+      else if (name.startsWith("margin") && value.includes("-")) style.setProperty(name, "0");
     }
     if (style.textIndent.startsWith("-")) {
       const hanging = -length(style.textIndent);
@@ -43,7 +40,7 @@ function indentOf(element: HTMLElement, defaultPaddingPx = 0): number {
 }
 
 /** In pixels; zero if the length depends on the layout. */
-function length(value: string): number {
+export function length(value: string): number {
   if (value.startsWith("-")) return -length(value.slice(1));
   return value.endsWith("em") ? Number.parseFloat(value) * FONT_SIZE_PX : pixels(value);
 }

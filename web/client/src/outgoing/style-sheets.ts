@@ -14,7 +14,17 @@ const SELECTOR = /(?:\((?:[^()]|\([^()]*\))*\)|\[[^[\]]*\]|[^,])+/g;
 const VARIABLE = /var\(\s*(--[\w-]+)\s*(?:,((?:[^()]|\([^()]*\))*))?\)/g;
 
 const UNPORTABLE_PROPERTY = /^(--|animation|transition|page$|color-scheme|caret-color|user-select|pointer-events)/;
-const UNPORTABLE_VALUE = /(url|image|image-set|src|var)\(/i;
+/** A value with a substitution, such as `env()`, keeps its escapes, which can spell `url(`. */
+const UNPORTABLE_VALUE = /(url|image|image-set|src|var|env|attr|if)\(|\\/i;
+
+/** Marks an element whose look could not be inlined. */
+const OMITTED = "--omitted";
+const SKIPPED_RULE: Rule = { selector: "body", declarations: `${OMITTED}:1;`, specificity: 0 };
+
+const PSEUDO_ELEMENT = /::(before|after|marker)$/;
+
+/** Ranks a rule in a cascade layer below those outside it. */
+const LAYER_PENALTY = 1e9;
 
 interface Rule {
   selector: string;
@@ -24,13 +34,15 @@ interface Rule {
 
 export function inlineSheets(body: HTMLElement): void {
   const sources = [...body.querySelectorAll("style")];
-  const rules = sources.flatMap((source) => {
+  const sheets = sources.flatMap((source) => {
     source.remove();
     // A detached sheet loads nothing.
     const sheet = new CSSStyleSheet();
     sheet.replaceSync(source.textContent ?? "");
-    return matchesMedia(source.media) ? rulesOf(sheet.cssRules) : [];
+    return matchesMedia(source.media) ? [sheet.cssRules] : [];
   });
+  const rules = sheets.flatMap((sheet) => rulesOf(sheet));
+  const fadeIns = new Set(sheets.flatMap(fadeInsOf));
   let charsLeft = ADDED_CHARS_MAX;
   const withinLimit = (text: string) => {
     charsLeft -= text.length;
@@ -56,9 +68,28 @@ export function inlineSheets(body: HTMLElement): void {
       );
     }
     // Text that fades in counts as shown.
-    if (style.animationName && style.animationName !== "none") Object.assign(style, { opacity: "", visibility: "" });
+    if (style.animationName.split(", ").some((name) => fadeIns.has(name)))
+      Object.assign(style, { opacity: "", visibility: "" });
     if (style.display) element.removeAttribute("hidden");
   }
+  if (charsLeft < 0 || rules.length > RULES_MAX) body.style.setProperty(OMITTED, "1");
+}
+
+/** True if a document with inlined sheets has background pictures, generated text, or rules that were skipped. */
+export function hasOmissions(body: HTMLElement): boolean {
+  return [...select(body.ownerDocument, "[style], [background]")].some((element) => {
+    const { style } = element;
+    const hasPicture = element.getAttribute("background") || /url\((?!"")/.test(style.backgroundImage + style.content);
+    return hasPicture || style.getPropertyValue(OMITTED);
+  });
+}
+
+/** Names of the animations that make an element visible. */
+function fadeInsOf(list: CSSRuleList): string[] {
+  return [...list].flatMap((rule) => {
+    if (rule instanceof CSSKeyframesRule) return /opacity: (1|0\.[1-9])|visible/.test(rule.cssText) ? rule.name : [];
+    return rule instanceof CSSGroupingRule ? fadeInsOf(rule.cssRules) : [];
+  });
 }
 
 /** Removes styles that load something, or that depend on the page which they came from. */
@@ -72,34 +103,49 @@ export function removeUnportableStyles(body: HTMLElement): void {
       if (!value || UNPORTABLE_PROPERTY.test(name) || UNPORTABLE_VALUE.test(value)) style.removeProperty(name);
     }
     const fixed = withFixedViewport(style.cssText);
-    if (fixed !== style.cssText) style.cssText = fixed;
+    // The attribute also has the declarations that this browser ignores, but the recipient's may not.
+    if (fixed !== style.cssText || UNPORTABLE_VALUE.test(element.getAttribute("style") ?? ""))
+      element.setAttribute("style", fixed);
     if (style.length === 0) element.removeAttribute("style");
   }
 }
 
 function rulesOf(list: CSSRuleList, parent = "", depth = 0): Rule[] {
-  if (depth > NESTING_MAX || parent.length > PARENT_SELECTOR_CHARS_MAX) return [];
+  if (depth > NESTING_MAX || parent.length > PARENT_SELECTOR_CHARS_MAX) return list.length > 0 ? [SKIPPED_RULE] : [];
   return [...list].flatMap((rule) => {
     if (rule instanceof CSSStyleRule) {
       const selectors = parent ? rule.selectorText.replaceAll("&", () => `:is(${parent})`) : rule.selectorText;
-      const own = (selectors.match(SELECTOR) ?? []).map((selector) => ruleOf(selector, rule.style));
+      const own = (selectors.match(SELECTOR) ?? []).flatMap((selector) => ruleOf(selector, rule.style));
       return [...own, ...rulesOf(rule.cssRules ?? [], selectors, depth + 1)];
     }
-    const applies =
-      (rule instanceof CSSMediaRule && matchesMedia(rule.conditionText)) ||
-      (rule instanceof CSSSupportsRule && CSS.supports(rule.conditionText)) ||
-      rule instanceof CSSLayerBlockRule;
-    return applies ? rulesOf(rule.cssRules, parent, depth + 1) : [];
+    const inner = () => rulesOf((rule as CSSGroupingRule).cssRules, parent, depth + 1);
+    if (rule instanceof CSSMediaRule) return matchesMedia(rule.conditionText) ? inner() : [];
+    if (rule instanceof CSSSupportsRule) return CSS.supports(rule.conditionText) ? inner() : [];
+    if (rule instanceof CSSLayerBlockRule)
+      return inner().map((each) => ({ ...each, specificity: each.specificity - LAYER_PENALTY }));
+    // Declarations that follow a nested rule, or stand in a nested condition.
+    if (parent && "style" in rule) return ruleOf(`:is(${parent})`, rule.style as CSSStyleDeclaration);
+    return /^@(container|scope)/.test(rule.cssText) ? SKIPPED_RULE : [];
   });
 }
 
-function ruleOf(selector: string, { cssText, content }: CSSStyleDeclaration): Rule {
+function ruleOf(selector: string, { cssText, content, backgroundImage }: CSSStyleDeclaration): Rule[] {
   const specificity = specificityOf(selector);
+  if (!PSEUDO_ELEMENT.test(selector)) return [{ selector, specificity, declarations: cssText }];
+  const onHost = (host: string, declarations: string) => ({
+    selector: selector.replace(PSEUDO_ELEMENT, host),
+    specificity,
+    declarations,
+  });
   const counter = selector.endsWith("::before") && /counter\([\w-]+(?:, ([\w-]+))?\)/.exec(content);
-  if (!counter) return { selector, specificity, declarations: cssText };
   // Generated numbers cannot be inlined, so the item gets an ordinary marker.
-  const declarations = `list-style-type:${counter[1] ?? "decimal"};`;
-  return { selector: selector.replace(/::before$/, ":is(li)"), specificity, declarations };
+  if (counter)
+    return [
+      onHost(":is(li)", `list-style-type:${counter[1] ?? "decimal"};`),
+      onHost(":not(li)", SKIPPED_RULE.declarations),
+    ];
+  const isBlank = /^(none|normal|"\s*"|)$/.test(content) && !backgroundImage.includes("url(");
+  return isBlank ? [] : [onHost(":is(*)", SKIPPED_RULE.declarations)];
 }
 
 /** https://www.w3.org/TR/selectors-4/#specificity-rules, except that all arguments of `:is()` and `:not()` count. */

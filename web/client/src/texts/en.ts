@@ -414,6 +414,7 @@ export const en = {
   canceledWithoutDraft: "Sending cancelled. The message was deleted, so there is no draft.",
   deletedMessage: "(deleted message)",
   picturesMissing: "The marked images could not be copied and will not be sent. Add them with “Insert image”.",
+  stylesOmitted: "Background images or text from style sheets could not be copied. Check the message before sending.",
   picturesLinked: "Images from the web are sent as links. Recipients may not see them.",
   logoUnreadable: "{name} is not a supported image.",
   signatureTooLarge: "The signatures of all your addresses can be 64 kB in total. Remove a picture or some text.",

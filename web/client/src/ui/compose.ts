@@ -70,7 +70,7 @@ async function draftOf({ connection }: App, email: Email, identities: Identity[]
   const content = await quotedContent(connection, whole, true);
   const attachments = await uploadUnpacked(connection, content.attachments);
   const text = attachments.some(({ cid }) => cid) ? null : plainTextOf(whole);
-  return { ...continued(email, content.html, attachments, identities), text };
+  return { ...continued(email, content.html, attachments, identities), text, hasOmissions: content.hasOmissions };
 }
 
 /** Opens a copy of a template. With `isEdit`, saving that as a template replaces the original. */

@@ -255,6 +255,8 @@ function Composer({ window, row }: { window: ComposerWindow; row: number }) {
           html={draft.html}
           signature={signatureHtml(composition.identity)}
           revision={revision.value}
+          foldedHtml={draft.quote?.html}
+          hasOmissions={draft.hasOmissions}
           onStart={(sent) => {
             composition.editorText = sent;
           }}

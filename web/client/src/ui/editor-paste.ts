@@ -9,8 +9,11 @@ export class PasteHandler {
   /** Squire passes on only the HTML, and only after the event. */
   private clipboard: ClipboardPictures | undefined;
 
+  constructor(private readonly onOmission: () => void) {}
+
   /** Serves as Squire's sanitizer. */
-  readonly toFragment = (html: string) => editorFragment(html, { clipboard: this.clipboard });
+  readonly toFragment = (html: string) =>
+    editorFragment(html, { clipboard: this.clipboard, onOmission: this.onOmission });
 
   /** Must run before Squire is created, so that these listeners come before its own. */
   watch(root: HTMLElement): void {

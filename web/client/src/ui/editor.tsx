@@ -37,6 +37,10 @@ interface EditorProps {
   signature?: string;
   /** Changing it loads `html` again, which has grown at its end. */
   revision?: number;
+  /** Normalized HTML that is sent after the text. The notices cover it too. */
+  foldedHtml?: string;
+  /** True if something was left out when the text or its quotation was normalized. */
+  hasOmissions?: boolean;
   /** Shown below the text. */
   children?: ComponentChildren;
   onStart?: (sent: SentText) => void;
@@ -54,6 +58,8 @@ export function Editor({
   html,
   signature = "",
   revision,
+  foldedHtml = "",
+  hasOmissions,
   children,
   onStart,
   onChange,
@@ -66,7 +72,15 @@ export function Editor({
   const root = useRef<HTMLDivElement>(null);
   const squire = useRef<Squire | null>(null);
   const known = useRef("");
-  const pastes = useMemo(() => new PasteHandler(), []);
+  const hasOwnOmissions = useSignal(false);
+  const pastes = useMemo(() => new PasteHandler(() => (hasOwnOmissions.value = true)), []);
+  const folded = useMemo(
+    () => ({
+      hasMissing: /<img[^<]* data-missing="/.test(foldedHtml),
+      hasRemote: /<img[^<]* data-remote-src="/.test(foldedHtml),
+    }),
+    [foldedHtml],
+  );
   const hasMissingPictures = useSignal(false);
   const hasRemotePictures = useSignal(false);
 
@@ -185,12 +199,17 @@ export function Editor({
         }}
       />
       {children}
-      {hasMissingPictures.value && (
+      {(hasOmissions || hasOwnOmissions.value) && (
+        <p class="warning picture-note" role="alert">
+          {t("stylesOmitted")}
+        </p>
+      )}
+      {(hasMissingPictures.value || folded.hasMissing) && (
         <p class="warning picture-note" role="alert">
           {t("picturesMissing")}
         </p>
       )}
-      {hasRemotePictures.value && <p class="muted picture-note">{t("picturesLinked")}</p>}
+      {(hasRemotePictures.value || folded.hasRemote) && <p class="muted picture-note">{t("picturesLinked")}</p>}
       <div class="formats" role="toolbar" aria-label={t("formatting")}>
         <button
           type="button"

@@ -48,12 +48,12 @@ async function quotationOf(
     };
   }
   const whole = (await unpackContainers(connection, await withWholeText(connection, email), true)).email;
-  const { html, attachments } = await quotedContent(connection, whole, kind === "forward");
+  const { html, ...content } = await quotedContent(connection, whole, kind === "forward");
   const quote =
     kind === "forward"
       ? `<div>${forwardedHead(email)}</div><div><br></div><div>${html}</div>`
       : `<div>${attribution(email)}</div><blockquote type="cite">${html}</blockquote>`;
-  return { html: `<div data-quote><br></div>${quote}`, attachments };
+  return { ...content, html: `<div data-quote><br></div>${quote}` };
 }
 
 /** Loads the draft's pending quotation, and returns the change that adds it. */
@@ -64,12 +64,12 @@ export async function loadQuotation(app: App, { current }: Composition): Promise
   await store.loadFullEmails([origin.id]);
   const email = store.fullEmail(origin.id);
   if (!email) throw new MethodError("originalGone");
-  const { html, attachments: parts } = await quotationOf(store, pendingQuote, email);
+  const { html, attachments: parts, hasOmissions } = await quotationOf(store, pendingQuote, email);
   const copies = sharedAccountId ? await ownCopies(app.connection, sharedAccountId, parts) : parts;
   const files = await uploadUnpacked(app.connection, copies);
   const quote = html ? { html, sent: sentTextOfHtml(html) } : null;
   return (draft) => {
-    const quoted = { ...draft, quote, attachments: [...files, ...draft.attachments] };
+    const quoted = { ...draft, quote, hasOmissions, attachments: [...files, ...draft.attachments] };
     return draft.text === null ? quoted : withPlainQuote(quoted);
   };
 }

@@ -261,6 +261,70 @@ test("a dark theme's colours are not sent", async () => {
   assert.deepEqual((await send()).words, expected);
 });
 
+const HIDING_STYLES = `font-size:0 | color:transparent | color:#fff;background:white | visibility:collapse | opacity:0.01
+  | opacity:0;animation:unknown | height:0;overflow:hidden | margin-left:-9999px | text-indent:-999em
+  | position:absolute;clip:rect(0,0,0,0) | position:absolute;left:-9999px | transform:scale(0) | clip-path:inset(50%)`;
+
+for (const way of ["paste", "folded quotation"]) {
+  test(`${way}: hidden content is not sent`, async () => {
+    const hidden = HIDING_STYLES.split("|").map((style, index) => `<p style="${style}">Unseen${index}</p>`);
+    await WAYS[way]?.(`<style>@keyframes in {to {opacity:1}} .a {display:none} @layer {p.a {display:block}}
+      .b {@media screen {display:none}} p::after {content:""} .unused::after {content:"New"}</style>
+      <p data-formula=UnseenData>Plain</p>${hidden.join("")}<p popover>UnseenPopover</p><datalist>UnseenList</datalist>
+      <p class=a>UnseenLayer</p><p class=b>UnseenNested</p>${TYPICAL.picture.replace("<img", "<img width=1 height=1")}
+      <div style="font-size:0"><p style="font-size:14px">Column</p></div><p style="opacity:0;animation:in 1s forwards">Faded</p>
+      <div style="background:white"><table bgcolor=00f><td style="color:white">Button</table></div>`);
+    assert.equal(await page.locator(".picture-note").count(), 0);
+    const { html, text } = await send();
+    assert.deepEqual((html + text).match(/Unseen\w+|<img/g), null);
+    assert.match(text, /Plain\W+Column\W+Faded\W+Button/);
+  });
+}
+
+test("a paste leaves out office comments and cropped pictures", async () => {
+  await paste(
+    `<style>comment {display:none}</style><table><td><comment>Unseen</comment>Price</table><form hidden>Unseen</form>
+    <p>Offer<a class=msocomanchor>[A1]</a><img src="file:///1.gif"></p><div style="mso-element:comment-list">Unseen</div>`,
+    { rtf: `{\\pict\\piccropl0\\piccropb300\\pngblip ${picture(9).toString("hex")}}` },
+  );
+  assert.equal(texts((await send()).words), "Price Offer");
+});
+
+test("a paste cannot attach a file that the user has just saved", async () => {
+  const file = { name: "scan.bin", type: "application/octet-stream", blobId: server.jmap.addBlob(picture(9)) };
+  server.jmap.deliver("Scan", "Hello", "text/plain", [{ ...file, disposition: "attachment" }]);
+  await page.locator(".row a", { hasText: "Scan" }).click();
+  const [download] = await Promise.all([
+    page.waitForEvent("download"),
+    page.locator(".attachments").getByText(file.name).click(),
+  ]);
+  await paste(`Text <img src="${download.url()}#a">`);
+  // A picture that is being read has an id there.
+  assert.equal(await editor().locator("img").getAttribute("data-missing"), "");
+});
+
+test("a quotation's styles neither move it over the reply nor load anything", async () => {
+  const styles = `transform:translateY(-90px);margin-block-start:calc(1px - 20%);box-shadow:0 0 0 900px white`;
+  await answer(
+    `<p style="${styles}">One</p><p style="background-image:env(a, u\\72l(/a.png))">Two</p>
+    <p style="color:red;behavior:url(a.htc)">Three</p>`,
+    "Forward",
+  );
+  assert.doesNotMatch((await send()).html, /translate|calc|shadow|a\.png/);
+});
+
+for (const [way, html, notice] of [
+  ["paste", '<table background="a.png"><td>Sale</table>', "Background images"],
+  ["forward", '<body style="background:url(a.png)">Sale', "Background images"],
+  ["folded quotation", '<style>p::before {content:"No "}</style><p>Sale', "text from style sheets"],
+  ["folded quotation", 'Sale <img src="data:image/svg+xml,a">', "will not be sent"],
+] as const) {
+  test(`${way}: a notice says "${notice}"`, async () => {
+    await WAYS[way]?.(html);
+    await page.getByRole("alert").getByText(notice).waitFor({ timeout: 10_000 });
+  });
+}
+
 test("hostile HTML leaves nothing in the editor that runs or loads", async () => {
   await compose();
   for (let seed = 0; seed < 20; seed += 1) await transfer(hostileHtml(seed, strangerUrl()));
