@@ -3,11 +3,20 @@
 use mailrook_acme::ExternalAccount;
 use mailrook_config::{AcmeConfig, Config};
 use mailrook_net::{
-    CertificatePem, Certificates, SELF_MADE_ISSUER, TlsAcceptor, TlsCertificateError,
-    TlsHandshakeLimits,
+    CertificateExpiry, CertificatePem, Certificates, SELF_MADE_ISSUER, TlsAcceptor,
+    TlsCertificateError, TlsHandshakeLimits,
 };
 use mailrook_types::Domain;
 use rcgen::{CertificateParams, DnType, KeyPair};
+
+/// Name of the certificate that is served until ACME has provided one.
+const TEMPORARY: &str = "self-signed";
+
+/// Omits the temporary certificate, whose expiry date is meaningless.
+pub fn without_temporary(mut expiries: Vec<CertificateExpiry>) -> Vec<CertificateExpiry> {
+    expiries.retain(|expiry| expiry.name != TEMPORARY);
+    expiries
+}
 
 /// Loads and validates the configured certificates. A server that relies on ACME gets a self-signed
 /// certificate until its first order succeeds.
@@ -16,7 +25,7 @@ pub fn load(config: &Config) -> Result<Certificates, TlsCertificateError> {
         && config.acme.is_some()
         && let Ok(certificate) = self_signed(&config.hostname)
     {
-        return Certificates::from_named_pem("self-signed", &certificate);
+        return Certificates::from_named_pem(TEMPORARY, &certificate);
     }
     Certificates::from_files(&config.certificate_files())
 }
@@ -70,6 +79,7 @@ mod tests {
         ))
         .unwrap();
         assert_eq!(certificates.expiries()[0].name, "self-signed");
+        assert!(without_temporary(certificates.expiries()).is_empty());
         // Any ordered one is better.
         assert!(!certificates.covers("m.test"));
     }

@@ -1,10 +1,9 @@
 //! Reports the store's latencies and its health verdict. All thresholds belong to the store.
 
-use mailrook_admin_api::{ClusterNodeStatus, Finding, Severity, Subsystem};
+use mailrook_admin_api::{Finding, Severity, Subsystem};
 use mailrook_admin_cluster::LocalNode;
 use mailrook_cluster::{NodeHealth, SlowOperation};
 use mailrook_metrics::{MetricKind, MetricsPage};
-use mailrook_types::{NodeId, NodeRole};
 
 /// Returns a finding if the node `name` is much slower than its peers, or its storage is slow or
 /// has stalled.
@@ -65,14 +64,6 @@ pub fn latency_problem(name: &str, health: &NodeHealth) -> Option<Finding> {
     Some(finding.in_subsystem(subsystem))
 }
 
-/// True if healthy nodes could take both the SMTP and the IMAP clients of the node `own`.
-pub fn has_healthy_substitute(nodes: &[ClusterNodeStatus], own: NodeId) -> bool {
-    [NodeRole::Front, NodeRole::Proxy].into_iter().all(|role| {
-        let mut others = nodes.iter().filter(|node| node.id != own.0);
-        others.any(|node| node.takes_clients() && node.degraded.is_none() && node.has_role(role))
-    })
-}
-
 /// Adds this node's latencies and verdict.
 pub fn add_latency_metrics(page: &mut MetricsPage, store: &LocalNode) {
     let health = store.node.health();
@@ -115,7 +106,6 @@ pub fn add_latency_metrics(page: &mut MetricsPage, store: &LocalNode) {
 #[cfg(test)]
 mod tests {
     use mailrook_cluster::Degradation;
-    use serde_json::{Value, json};
 
     use super::*;
 
@@ -165,28 +155,5 @@ mod tests {
         );
         assert_eq!(problem.severity, Severity::Warning);
         assert_eq!(problem.subsystem, Some(Subsystem::Disk));
-    }
-
-    #[test]
-    fn substitute_must_be_healthy_and_take_clients() {
-        let is_substitute = |field: &str, value: Value| {
-            let mut node = json!({"id": 2, "name": "n2", "address": "", "zone": "", "state": "active",
-                "reachable": true, "disk_full": false, "copies": 1, "leads": 1, "lag": 0});
-            node[field] = value;
-            has_healthy_substitute(&[serde_json::from_value(node).unwrap()], NodeId(1))
-        };
-        assert!(is_substitute("id", json!(2)));
-        assert!(is_substitute("front", json!(["front", "proxy"])));
-        for (field, value) in [
-            ("id", json!(1)),
-            ("degraded", json!("slow fsync")),
-            ("reachable", json!(false)),
-            ("front", json!(["front"])),
-            ("front", json!(["proxy"])),
-            ("witness", json!(true)),
-            ("client_drain", json!({})),
-        ] {
-            assert!(!is_substitute(field, value), "{field}");
-        }
     }
 }

@@ -48,7 +48,7 @@ pub use forwarder::{default_gateways, forwarder_problem, reverse_proxy_problem};
 pub use garbage::{add_garbage_metrics, garbage_problems};
 pub use history::{HistoryHealth, MailCounters, SpamOutcomes, read_history, record_history};
 pub use jobs::{add_job_metrics, job_problem};
-pub use latency::{add_latency_metrics, has_healthy_substitute, latency_problem};
+pub use latency::{add_latency_metrics, latency_problem};
 pub use leaderless::LeaderlessGroups;
 pub use logins::{LoginHealth, LoginSettings, missing_ldap_users, refused_ldap_users};
 pub use memory::{EvictedAccounts, add_memory_metrics, memory_problems, node_memory};
@@ -56,7 +56,9 @@ pub use observed_directory::ObservedDirectory;
 pub use overload::OverloadHealth;
 pub use overview::{LocalTopology, OverviewCache, StatusSource};
 pub use partial_partition::{is_cut_off_from_leader, link_problems, probe_shards};
-pub use peers::{HealthReport, HealthRequest, fetch_reports, merge_reports};
+pub use peers::{
+    HealthReport, HealthRequest, fetch_reports, has_healthy_substitute, merge_reports,
+};
 pub use quarantine::forgotten_quarantine;
 pub use queue_cache::QueueOverviewCache;
 pub use queue_metrics::QueueMetrics;

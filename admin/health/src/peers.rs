@@ -45,6 +45,9 @@ pub struct HealthReport {
     /// Fingerprint of the reporting node's cluster secret, if it has one.
     #[serde(default)]
     pub secret_fingerprint: Option<String>,
+    /// Services for which the reporting node takes new clients; empty unless it is ready and healthy.
+    #[serde(default)]
+    pub ready_services: Vec<String>,
 }
 
 impl HealthReport {
@@ -57,6 +60,7 @@ impl HealthReport {
             settings: settings::digests(config),
             unreached: BTreeMap::new(),
             secret_fingerprint: None,
+            ready_services: Vec::new(),
         }
     }
 
@@ -89,6 +93,12 @@ pub async fn fetch_reports(store: Option<&LocalNode>) -> Vec<(String, HealthRepo
     }
     tokio::time::sleep(REDIAL_GRACE).await;
     request_reports(store).await
+}
+
+/// True if, for each of `services`, another node confirms that it takes new clients.
+pub fn has_healthy_substitute(services: &[String], others: &[(String, HealthReport)]) -> bool {
+    let offered = Vec::from_iter(others.iter().flat_map(|(_, report)| &report.ready_services));
+    services.iter().all(|service| offered.contains(&service))
 }
 
 async fn request_reports(store: &LocalNode) -> Vec<(String, HealthReport)> {
@@ -348,5 +358,24 @@ mod tests {
             merge_reports("n1", &with(Some("b")), &others)[0].found,
             "The cluster secret differs: one is on n1; another on n2, n3."
         );
+    }
+
+    #[test]
+    fn every_service_needs_a_confirmed_substitute() {
+        let own = ["smtp", "imaps"].map(str::to_owned);
+        let peer = |services: &[String]| {
+            let report = HealthReport {
+                ready_services: services.to_vec(),
+                ..HealthReport::default()
+            };
+            (String::new(), report)
+        };
+        let others = [peer(&[]), peer(&own[..1]), peer(&own[1..])];
+        for answers in 0..=3 {
+            assert_eq!(
+                has_healthy_substitute(&own, &others[..answers]),
+                answers == 3
+            );
+        }
     }
 }

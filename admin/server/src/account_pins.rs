@@ -45,6 +45,11 @@ fn release(account: AccountId) -> String {
     format!("released-{}", account.0)
 }
 
+/// Value of a pin that only this move has set.
+fn set_by(of: &AccountMove) -> Vec<u8> {
+    format!("move-{}", of.id).into_bytes()
+}
+
 impl RequestHandler {
     /// Records who initiated the moves of these accounts, which pins or unpins them.
     pub(super) async fn record_placed_by(
@@ -54,12 +59,32 @@ impl RequestHandler {
     ) -> Result<(), AdminError> {
         let writes = stream::iter(accounts).map(|account| async move {
             match placed_by {
-                PlacedBy::Administrator => self.set_flag(pin(account), true).await,
+                PlacedBy::Administrator => self.pin_account(account).await,
                 PlacedBy::Rebalance => self.unpin(account).await,
                 PlacedBy::AutoRebalance => self.set_flag(release(account), true).await,
             }
         });
         writes.buffer_unordered(RECORDS_AT_ONCE).try_collect().await
+    }
+
+    async fn pin_account(&self, account: AccountId) -> Result<(), AdminError> {
+        let name = pin(account);
+        if !self.has_flag(&name).await? {
+            let (_, last) = self.last_move(account).await?;
+            let pending = last.filter(|last| !last.state.is_decided());
+            let value = Some(pending.as_deref().map_or_else(|| b"1".to_vec(), set_by));
+            self.change(MetaCommand::PutSetting { name, value }).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the pin that a cancelled move has set. An earlier pin stays.
+    pub(super) async fn undo_pin(&self, cancelled: &AccountMove) -> Result<(), AdminError> {
+        let name = pin(cancelled.account);
+        if self.directory.setting(&name).await? == Some(set_by(cancelled)) {
+            self.set_flag(name, false).await?;
+        }
+        Ok(())
     }
 
     /// Deletes the pin settings of a removed account.

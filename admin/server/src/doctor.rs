@@ -52,6 +52,11 @@ impl RequestHandler {
                 Ok(registered) => {
                     let mut findings =
                         examine_domain(&examined.site, &domain, Some(&registered)).await;
+                    if examined.site.clients.is_empty() && self.is_only_relayed(&domain).await? {
+                        // Nobody can send its mail through this server.
+                        findings
+                            .retain(|finding| !["spf", "dkim"].contains(&finding.check.as_str()));
+                    }
                     findings.extend(self.examine_recipients(&domain).await?);
                     findings.extend(self.examine_disabled_forwardings(&domain).await);
                     findings.extend(
@@ -119,6 +124,24 @@ impl RequestHandler {
             }
         };
         Ok(AdminReply::Findings { findings })
+    }
+
+    /// True if a back end has the domain, which has no accounts or aliases here.
+    pub(crate) async fn is_only_relayed(&self, domain: &Domain) -> Result<bool, AdminError> {
+        let record = self
+            .directory
+            .read(meta_query::domain(domain.clone()))
+            .await?;
+        let Some(name) = record.and_then(|record| record.backend) else {
+            return Ok(false);
+        };
+        // Users of a back end that checks passwords can submit mail without an account.
+        let backend = self.directory.backend(&name).await?;
+        let has_logins =
+            backend.is_some_and(|it| it.backend.imap.is_some() || it.backend.pop3.is_some());
+        let accounts = self.account_records(Some(domain.clone()), None, 1).await?;
+        let aliases = meta_query::aliases(Some(domain.clone()), None, 1);
+        Ok(!has_logins && accounts.is_empty() && self.directory.read(aliases).await?.is_empty())
     }
 
     /// Warns if SCRAM is offered although some users cannot log in with it.

@@ -270,7 +270,8 @@ impl RequestHandler {
         for id in ids {
             let cause = "it was cancelled".to_owned();
             let call = meta_command::abandon_move(id, cause);
-            self.directory.write(call).await??;
+            let cancelled = self.directory.write(call).await??;
+            self.undo_pin(&cancelled).await?;
         }
         Ok(DONE)
     }

@@ -6,11 +6,11 @@
 use mailrook_admin_api::RestoredSubject;
 use mailrook_admin_server::RestoreMonitor;
 use mailrook_store_api::meta::{AccountRecord, PolicyKind, PolicySubject};
-use mailrook_types::{Address, MailboxName};
+use mailrook_types::{Address, Feature, MailboxName};
 
 use super::{
     account_report::AccountReport,
-    account_state::{AccountState, DirectoryState},
+    account_state::DirectoryState,
     admin_connection::AdminConnection,
     comparison::PresentMessages,
     contacts::restore_contacts,
@@ -31,9 +31,9 @@ use super::{
     sieve::SieveTransfer,
 };
 
-/// Note on the references that still lead to the removed account.
-const NEW_ID_NOTE: &str = "The restored account has a new ID. If it received \
-    postmaster@ without an alias, add that address with `mailrook alias add`.";
+/// Advice for a cluster that knows its postmaster by the removed account's ID.
+const POSTMASTER_NOTE: &str =
+    "If it received postmaster@ without an alias, add that address with `mailrook alias add`.";
 
 /// Policies that an account gets before it can log in or forward mail.
 const RESTRICTIONS: [PolicyKind; 5] = [
@@ -195,7 +195,7 @@ impl AccountRestore<'_> {
         let is_recreated = self.recreates(record, destination)?;
         let is_in_place = self.into_folder.is_none() && self.is_own(record, destination)?;
         let (place, since) = ((record.shard, record.id), self.selection.deleted_since);
-        AccountState::salvage(self.source, place, since, |state| {
+        self.selection.read_account(self.source, place, |state| {
             let had = self.selection.candidates(state)?;
             let names: Vec<&str> = had.iter().map(|of| of.info.name.as_str()).collect();
             if let Some(folder) = &self.selection.folder
@@ -244,7 +244,10 @@ impl AccountRestore<'_> {
                     .push(format!("The account in the backup is {}.", record.address));
             }
             if is_staged {
-                report.notes.push(NEW_ID_NOTE.to_owned());
+                report.notes.push("The restored account has a new ID.".to_owned());
+if !self.server.reports_feature(Feature::PostmasterAliases) {
+report.notes.push(POSTMASTER_NOTE.to_owned());
+}
             }
             let transfer = MailTransfer {
                 restore: self,

@@ -402,7 +402,7 @@ impl<'a> AccountState<'a> {
         })
     }
 
-    fn salvage_on_shard<T>(
+    pub(super) fn salvage_on_shard<T>(
         source: &dyn GroupSource,
         (shard, account): (ShardId, AccountId),
         deleted_since: Option<Timestamp>,

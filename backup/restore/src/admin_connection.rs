@@ -7,7 +7,7 @@ use mailrook_admin_api::{
     ScriptOwner,
 };
 use mailrook_admin_server::parse_namespace_layout;
-use mailrook_types::{Address, MailboxName};
+use mailrook_types::{Address, Feature, MailboxName};
 use tokio::runtime::Builder;
 
 use super::error::{RestoreError, failed};
@@ -16,6 +16,7 @@ use super::error::{RestoreError, failed};
 pub(super) struct AdminConnection {
     client: AdminClient,
     reports_damage: OnceLock<bool>,
+    feature_level: OnceLock<Option<u32>>,
 }
 
 impl AdminConnection {
@@ -23,6 +24,7 @@ impl AdminConnection {
         AdminConnection {
             client,
             reports_damage: OnceLock::new(),
+            feature_level: OnceLock::new(),
         }
     }
 
@@ -50,6 +52,19 @@ impl AdminConnection {
     /// Fetches all records of a list.
     pub(super) fn collect<T>(&self, first: AdminCall<Vec<T>>) -> Result<Vec<T>, RestoreError> {
         block_on(self.client.collect(first))
+    }
+
+    /// True if the feature was enabled in the node's status at the first call.
+    pub(super) fn reports_feature(&self, feature: Feature) -> bool {
+        let fetch = || {
+            Some(
+                self.send(AdminRequest::status())
+                    .ok()?
+                    .upgrade?
+                    .feature_level,
+            )
+        };
+        *self.feature_level.get_or_init(fetch) >= Some(feature.level())
     }
 
     /// True if the node's status showed unrepaired damage at the first call.

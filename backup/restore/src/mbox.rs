@@ -60,7 +60,7 @@ impl<'a> MboxExport<'a> {
     ) -> Result<(), RestoreError> {
         let (source, selection) = (self.source, self.selection);
         for (name, place) in self.accounts(address, target_time)? {
-            let exported = AccountState::salvage(source, place, selection.deleted_since, |state| {
+            let exported = selection.read_account(source, place, |state| {
                 self.losses.add_all(&name, &state.replay.problems);
                 for mailbox in selection.candidates(state)? {
                     match self.write_mailbox(&name, state, &mailbox) {

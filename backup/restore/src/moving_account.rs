@@ -55,6 +55,12 @@ impl LastMove {
         })
     }
 
+    /// True if the shard had received all of the account, but did not serve it.
+    pub(super) fn is_unopened_copy(self) -> bool {
+        self.0
+            .is_some_and(|progress| progress.stage == AccountMoveStage::Complete)
+    }
+
     /// Sort key that is highest for the most recent data; `None` if the shard lacks part of it.
     pub(super) fn recency(self) -> Option<(u64, u8)> {
         let progress = self.0?;

@@ -1,10 +1,11 @@
 //! Selection of an account's messages by mailbox, words and time of deletion.
 
-use mailrook_types::Timestamp;
+use mailrook_types::{AccountId, ShardId, Timestamp};
 
 use super::{
     account_state::{AccountState, PastMailbox, PastMessage},
     error::RestoreError,
+    source::GroupSource,
 };
 
 /// Selection of messages; by default all.
@@ -14,9 +15,36 @@ pub(super) struct Selection {
     /// Search words, lowercase.
     pub(super) words: Vec<String>,
     pub(super) deleted_since: Option<Timestamp>,
+    /// Shard whose offline copy is read instead of the account.
+    pub(super) kept_copy: Option<ShardId>,
 }
 
 impl Selection {
+    /// Passes the selected copy of an account to `read`.
+    pub(super) fn read_account<T>(
+        &self,
+        source: &dyn GroupSource,
+        (home, account): (ShardId, AccountId),
+        read: impl FnOnce(&AccountState<'_>) -> Result<T, RestoreError>,
+    ) -> Result<T, RestoreError> {
+        let Some(shard) = self.kept_copy else {
+            return AccountState::salvage(source, (home, account), self.deleted_since, read);
+        };
+        let missing = RestoreError::Refused(format!(
+            "the backup has no kept copy of the account on shard {shard}: name the target of the \
+             failed move in `mailrook cluster move list --all`, and back up after that move"
+        ));
+        if shard == ShardId::META || !source.shards().contains(&shard) {
+            return Err(missing);
+        }
+        AccountState::salvage_on_shard(source, (shard, account), None, |state| {
+            match state.replay.last_move.is_unopened_copy() {
+                true => read(&state),
+                false => Err(missing),
+            }
+        })
+    }
+
     /// Returns the mailboxes with the messages that match the time options, before the other
     /// criteria are applied.
     pub(super) fn candidates(

@@ -184,8 +184,8 @@ impl Attempt<'_> {
             let exposes = is_doubtful && self.has_shares(id).await?;
             return Ok((!exposes).then(|| folder.path.clone()));
         }
-        // The ID may be from before a restore, so it must not lead to a shared folder.
-        if !is_bound && (folder.account.is_some() || self.has_shares(folder.id).await?) {
+        // The ID may be from before a restore, and then means an unrelated folder.
+        if !is_bound {
             return Ok(None);
         }
         let list = mailstore.mailboxes(account).await?.unwrap_or_default();
@@ -193,8 +193,6 @@ impl Attempt<'_> {
             .mailboxes
             .into_iter()
             .find(|it| it.status.id == folder.id);
-        // Nor to a folder such as Trash or Junk, which is emptied unread.
-        let found = found.filter(|it| is_bound || it.special_use.is_none());
         Ok(found.map(|it| it.name))
     }
 

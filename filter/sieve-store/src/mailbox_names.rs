@@ -21,8 +21,16 @@ impl SieveStore {
             .namespaces
             .recorded_names(&*self.directory, &owner)
             .await?;
-        if recorded.is_some() {
-            return Ok(());
+        if let Some(recorded) = recorded {
+            // An earlier release may have changed the scripts since.
+            let written = match self.written_names(&owner).await {
+                Err(SieveError::NoSuchAccount) => return Ok(()),
+                written => written?,
+            };
+            let present = self.present_owners(&owner, &written).await?;
+            if present.keys().all(|name| recorded.owner(name).is_some()) {
+                return Ok(());
+            }
         }
         match self.record_names(owner, b"").await {
             // A save or a removal came first.

@@ -183,7 +183,7 @@ async fn bind_subscriptions(
     if *is_done {
         return None;
     }
-    *is_done = admin.bind_subscriptions().await.is_ok();
+    *is_done = admin.bind_subscriptions().await.unwrap_or(false);
     if !*is_done {
         sleep(RETRY).await;
     }

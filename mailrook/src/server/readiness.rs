@@ -8,12 +8,11 @@ use std::{
 use futures::future::{BoxFuture, FutureExt};
 use mailrook_admin_api::ServerHealth;
 use mailrook_admin_cluster::group_name;
-use mailrook_admin_server::ServerHost;
 use mailrook_cluster::{GroupStatus, RaftRole};
-use mailrook_health::{has_healthy_substitute, is_cut_off_from_leader};
+use mailrook_health::{fetch_reports, has_healthy_substitute, is_cut_off_from_leader};
 use mailrook_metrics::MetricsPage;
 use mailrook_web::{HealthSource, Readiness};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::{former_metrics::FORMER_METRICS, running_server::RunningServer};
 
@@ -34,8 +33,8 @@ const DEGRADED: &str = "degraded: `mailrook status` shows the cause";
 /// Interval between decisions whether to send clients elsewhere.
 const SHEDDING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Timeout for the cluster status, which waits two seconds for a silent node.
-const SUBSTITUTE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Services whose clients a load balancer can send to another node.
+const CLIENT_SERVICES: &str = "smtp submission submissions imap imaps pop3 pop3s managesieve https";
 
 impl RunningServer {
     /// Fails the readiness probe while this node is degraded, unless no healthy node takes clients:
@@ -50,15 +49,29 @@ impl RunningServer {
 
     async fn should_shed_clients(&self) -> bool {
         let degraded = (self.local_node()).filter(|store| store.node.health().degraded.is_some());
-        let Some((store, cluster)) = degraded.and_then(|store| Some((store, self.cluster()?)))
-        else {
+        let Some(store) = degraded else {
             return false;
         };
-        match timeout(SUBSTITUTE_TIMEOUT, cluster.status()).await {
-            Ok(Ok(status)) => has_healthy_substitute(&status.nodes, store.node.node_id()),
-            // This node is too slow to find out, and knows that its peers are faster.
-            Ok(Err(_)) | Err(_) => true,
+        let reports = fetch_reports(Some(&store)).await;
+        has_healthy_substitute(&self.client_services(), &reports)
+    }
+
+    /// Services for which this node can take the clients of a degraded one.
+    pub(super) fn ready_services(&self) -> Vec<String> {
+        let health = self.local_node().map(|store| store.node.health());
+        let is_healthy = health.is_some_and(|it| it.degraded.is_none() && it.stalled().is_none());
+        match is_healthy && self.readiness() == Readiness::Ready {
+            true => self.client_services(),
+            false => Vec::new(),
         }
+    }
+
+    fn client_services(&self) -> Vec<String> {
+        let services = CLIENT_SERVICES.split(' ');
+        services
+            .filter(|service| self.listeners.listens(service))
+            .map(str::to_owned)
+            .collect()
     }
 
     /// Reasons why the server is not ready; empty if it is. A drained node still serves any client

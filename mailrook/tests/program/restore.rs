@@ -245,6 +245,7 @@ fn restored_forwarding_follows_a_renamed_target_and_skips_a_successor() {
         "{said}"
     );
     assert!(said.contains("has a new ID"), "{said}");
+    assert!(!said.contains("without an alias"), "{said}");
     let targets = sieve(node)["forwarding"]["targets"].take();
     assert_eq!(targets, serde_json::json!(["rob@example.test"]));
 }

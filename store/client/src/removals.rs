@@ -6,9 +6,13 @@
 
 use std::collections::BTreeSet;
 
-use mailrook_meta::{meta_command, meta_list};
+use mailrook_mailbox::{
+    AccountMoveCommand, AccountMoveReply, AccountMoveStage, AccountMoveStep, MoveFencingToken,
+    shard_command,
+};
+use mailrook_meta::{meta_command, meta_list, meta_query};
 use mailrook_store_api::{DirectoryCalls, StoreError};
-use mailrook_types::{AccountId, ShardId};
+use mailrook_types::{AccountId, Feature, ShardId};
 
 use crate::StoreClient;
 
@@ -52,7 +56,58 @@ impl StoreClient {
         shard: ShardId,
     ) -> Result<(), StoreError> {
         self.delete_on_shard(account, shard).await?;
+        self.discard_kept_copies(account, shard).await?;
         let call = meta_command::end_removal(account);
         self.inner.groups.write_meta(&call).await
+    }
+
+    /// Deletes the offline copies that failed moves of a removed account have kept.
+    async fn discard_kept_copies(
+        &self,
+        account: AccountId,
+        home: ShardId,
+    ) -> Result<(), StoreError> {
+        // The directory forgets old moves, but the tombstone does not.
+        if !self.is_enabled(Feature::AccountMoves).await?
+            || self.progress(account, home).await?.is_none()
+        {
+            return Ok(());
+        }
+        let shards = self.inner.groups.read_meta(&meta_query::shards()).await?;
+        for (shard, _) in shards {
+            if let Some(progress) = self.progress(account, shard).await?
+                && matches!(
+                    progress.stage,
+                    AccountMoveStage::Complete | AccountMoveStage::Dropping
+                )
+            {
+                self.discard_copy(account, shard, progress.token).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn discard_copy(
+        &self,
+        account: AccountId,
+        shard: ShardId,
+        token: MoveFencingToken,
+    ) -> Result<(), StoreError> {
+        let mut cursor = Vec::new();
+        // The loop terminates because each batch deletes data and none is being added.
+        loop {
+            let call = shard_command::move_account(AccountMoveCommand {
+                account,
+                token,
+                step: AccountMoveStep::Discard,
+                cursor,
+            });
+            match self.inner.groups.write_shard(shard, &call).await? {
+                Ok(AccountMoveReply::More { cursor: next }) => cursor = next,
+                Ok(_) => return Ok(()),
+                // A mover has a newer token, which the next attempt reads.
+                Err(refusal) => return Err(StoreError::Unavailable(refusal.to_string())),
+            }
+        }
     }
 }

@@ -111,7 +111,7 @@ impl StoreClient {
         Ok(moves.pop().filter(|of| of.id == id))
     }
 
-    async fn progress(
+    pub(crate) async fn progress(
         &self,
         account: AccountId,
         shard: ShardId,

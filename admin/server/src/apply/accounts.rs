@@ -66,7 +66,15 @@ impl Planner {
             quota_messages: messages,
         }))?;
         let call = AdminRequest::account_add(address.clone(), None, bytes, messages);
-        self.add_step(format!("add the account {address}"), &call.request)
+        let domain = self.draft.domain(&address.domain)?;
+        let text = match domain.and_then(|domain| domain.backend) {
+            Some(backend) => format!(
+                "add the account {address} (warning: it will not see any mail at back end {backend}; \
+                 to keep the user there, run `mailrook backend assign {backend} {address}`)"
+            ),
+            None => format!("add the account {address}"),
+        };
+        self.add_step(text, &call.request)
     }
 
     fn plan_quota(&mut self, record: &AccountRecord, quota: DeclaredQuota) -> Result<(), Refusal> {

@@ -4,7 +4,8 @@ use std::{collections::HashSet, time::Duration};
 
 use mailrook_admin_api::{AdminRequest, LifecycleRequest};
 use mailrook_store_api::{
-    meta::PolicySubject,
+    DirectoryCalls,
+    meta::{NodeState, PolicySubject, meta_list},
     shared_state::{Codec, Setting},
     subscriptions::SharedSubscriptions,
 };
@@ -20,17 +21,32 @@ use crate::{
 pub const SUBSCRIPTION_SWEEP_TICK: Duration = Duration::from_secs(1);
 
 /// Set after a sweep of more than a page of accounts. Each new leader sweeps a smaller site again.
+/// False if a node of an earlier release could still store names.
 const IS_DONE: Setting<'static, bool> = Setting::new("subscription-sweep", Codec::JSON);
 
 impl RequestHandler {
-    /// Runs the sweep if it is due. An account that fails does not stop the others.
+    /// Runs the sweep if it is due. Returns false if it must run again after a node's upgrade.
     ///
     /// # Errors
     /// Fails if an account could not be read; the next call then sweeps again.
-    pub async fn bind_subscriptions(&self) -> Result<(), AdminError> {
-        if IS_DONE.get(&*self.directory).await?.is_some() {
-            return Ok(());
+    pub async fn bind_subscriptions(&self) -> Result<bool, AdminError> {
+        let is_final = !self.has_earlier_release().await?;
+        if IS_DONE.get(&*self.directory).await? != Some(is_final) {
+            self.sweep_names(is_final).await?;
         }
+        Ok(is_final)
+    }
+
+    async fn has_earlier_release(&self) -> Result<bool, AdminError> {
+        let nodes = self.directory.list(meta_list::nodes()).all().await?;
+        Ok(nodes.iter().any(|node| {
+            !matches!(node.state, NodeState::Removed { .. })
+                && node.levels.highest < Feature::AccountReplacement.level()
+        }))
+    }
+
+    /// Binds the names of all accounts. An account that fails does not stop the others.
+    async fn sweep_names(&self, is_final: bool) -> Result<(), AdminError> {
         let (mut after, mut failure, mut pages) = (None, None, 0);
         let mut scopes = HashSet::from([PolicySubject::Site]);
         loop {
@@ -52,8 +68,9 @@ impl RequestHandler {
         for scope in scopes {
             self.sieve.record_earlier_names(scope).await?;
         }
-        if failure.is_none() && pages > 1 {
-            IS_DONE.put(&*self.directory, Some(&true)).await?;
+        let marker = (pages > 1 || !is_final).then_some(is_final);
+        if failure.is_none() && IS_DONE.get(&*self.directory).await? != marker {
+            IS_DONE.put(&*self.directory, marker.as_ref()).await?;
         }
         failure.map_or(Ok(()), Err)
     }
@@ -70,13 +87,19 @@ impl RequestHandler {
                     LifecycleRequest::AccountRename { .. } | LifecycleRequest::DomainRename { .. }
                 )
         );
-        if needs_sweep
-            && !self
-                .mailstore
-                .has_feature(Feature::AccountReplacement)
-                .await?
+        if !needs_sweep {
+            return Ok(());
+        }
+        let is_mixed = self.has_earlier_release().await?;
+        // An unrelated shard that is down must not prevent the request, so errors are ignored.
+        if is_mixed || IS_DONE.get(&*self.directory).await? == Some(false) {
+            // A timeout would leave the last accounts of a large site unbound.
+            let _ = self.sweep_names(!is_mixed).await;
+        } else if !self
+            .mailstore
+            .has_feature(Feature::AccountReplacement)
+            .await?
         {
-            // An unrelated shard that is down must not prevent the request.
             let _ = tokio::time::timeout(READ_TIMEOUT, self.bind_subscriptions()).await;
         }
         Ok(())

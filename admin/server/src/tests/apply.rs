@@ -214,3 +214,16 @@ async fn conflict_with_an_alias_names_its_cause() {
         assert!(problem.message.contains(cause), "{problem:?}");
     }
 }
+
+#[tokio::test]
+async fn plan_warns_of_an_address_taken_from_a_back_end() {
+    let server = site().await;
+    let imap = json!({"host": "old.test", "port": 993, "security": "tls"});
+    let add = json!({"command": "backend-add", "name": "old", "settings": {"imap": imap, "delivery": {"lmtp": imap}}});
+    let assign = json!({"command": "domain-backend", "domain": "a.test", "backend": "old"});
+    for (request, warns) in [(add, false), (assign, true)] {
+        send(&server, &request.to_string()).await;
+        let steps = plan(&server, &[account("bob", 10)]).await.steps;
+        assert_eq!(steps[0].description.contains("back end old"), warns);
+    }
+}

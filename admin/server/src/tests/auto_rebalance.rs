@@ -234,3 +234,24 @@ async fn administrator_can_move_an_account_that_its_shard_does_not_serve() {
     let requested = moves(&admin).await.remove(0);
     assert_eq!((requested.account, requested.to), (accounts[0], ShardId(3)));
 }
+
+#[tokio::test]
+async fn cancelled_move_removes_only_its_own_pin() {
+    let (admin, accounts) = uneven_cluster().await;
+    let name = format!("pinned-{}", accounts[0].0);
+    let address = Address::parse("user0@example.test").unwrap();
+    for was_pinned in [false, true] {
+        if was_pinned {
+            put(&admin, &name, "1").await;
+        }
+        let record = *admin.known_account(&address).await.unwrap();
+        admin
+            .place(vec![record], ShardId(2), PlacedBy::Administrator)
+            .await
+            .unwrap();
+        let id = moves(&admin).await.pop().unwrap().id;
+        admin.cancel_moves(vec![id]).await.unwrap();
+        let pin = admin.directory.setting(&name).await.unwrap();
+        assert_eq!(pin.is_some(), was_pinned);
+    }
+}

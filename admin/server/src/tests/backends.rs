@@ -164,3 +164,30 @@ async fn an_import_reports_an_account_that_stays_here() {
     let reply = server.ask(import(Some("old"))).await.to_string();
     assert!(reply.contains("mailrook backend assign"), "{reply}");
 }
+
+#[tokio::test]
+async fn relay_domain_sends_nothing_until_it_has_an_account() {
+    let server = start();
+    server
+        .ask(add(json!({"delivery": {"smtp": imap("old.test")}})))
+        .await;
+    let domain = mailrook_types::Domain::parse("a.test").unwrap();
+    for (request, expected) in [
+        (
+            json!({"command": "domain-add", "domain": "a.test", "without_keys": true}),
+            false,
+        ),
+        (
+            json!({"command": "domain-backend", "domain": "a.test", "backend": "old"}),
+            true,
+        ),
+        (
+            json!({"command": "account-add", "address": "u@a.test"}),
+            false,
+        ),
+    ] {
+        let reply = server.ask(request).await;
+        let is_relayed = server.handler.is_only_relayed(&domain).await.unwrap();
+        assert_eq!(is_relayed, expected, "{reply}");
+    }
+}

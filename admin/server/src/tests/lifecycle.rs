@@ -425,3 +425,40 @@ async fn stuck_journal_report_is_shown_after_its_archive_is_renamed_or_removed()
         assert_eq!(Vec::from_iter(backlog.iter().map(|of| of.reports)), [1]);
     }
 }
+
+#[tokio::test]
+async fn rename_binds_names_stored_after_a_sweep_in_a_mixed_cluster() {
+    use mailrook_store_api::meta::{MetaCommand, PolicySubject};
+
+    let server = server_with_users().await;
+    let (directory, sieve) = (&server.handler.directory, &server.handler.sieve);
+    let address = |local: &str| Address::parse(&format!("{local}@a.test")).unwrap();
+    let rename = |from: &str, to: &str| MetaCommand::RenameAccount {
+        from: address(from),
+        to: address(to),
+    };
+    let ann = server
+        .twin
+        .account_by_address(&address("ann"))
+        .await
+        .unwrap()
+        .unwrap()
+        .id;
+    let script = br#"require "fileinto";
+        fileinto "Other Users/ann@a.test/A"; fileinto "Other Users/bob@a.test/B";"#;
+    // Bob's name stays unbound, as if an earlier release had added it.
+    directory.command(rename("bob", "away")).await.unwrap();
+    sieve.put(ann, "s", script, None).await.unwrap();
+    directory.command(rename("away", "bob")).await.unwrap();
+    let (name, value) = ("subscription-sweep".to_owned(), Some(b"false".to_vec()));
+    directory
+        .command(MetaCommand::PutSetting { name, value })
+        .await
+        .unwrap();
+    replace_bob(&server).await;
+    let warnings = sieve
+        .record_names(PolicySubject::Account(ann), script)
+        .await
+        .unwrap();
+    assert!(format!("{warnings:?}").contains("now means another account"));
+}

@@ -75,7 +75,10 @@ pub(super) fn run(arguments: &AccountArguments, context: &Context) -> Result<(),
         if !report.is_empty() {
             return Ok(());
         }
-        if arguments.source.at.is_none() && selection.deleted_since.is_none() {
+        if arguments.source.at.is_none()
+            && selection.deleted_since.is_none()
+            && selection.kept_copy.is_none()
+        {
             wait_for_archive(&arguments.source, started, context);
             restore.check_no_deletions(&record, &report.address)?;
         }

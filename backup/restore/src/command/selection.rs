@@ -2,7 +2,7 @@
 
 use clap::Args;
 use mailrook_admin_cli::{CliError, Context};
-use mailrook_types::Timestamp;
+use mailrook_types::{ShardId, Timestamp};
 
 use super::{SourceArguments, archive_wait::wait_for_archive};
 use crate::{repository::RepositorySource, selection::Selection};
@@ -20,6 +20,9 @@ pub struct SelectionArguments {
     /// between
     #[arg(long, value_name = "TIME")]
     deleted_since: Option<String>,
+    /// Read the offline copy that a failed move kept on this shard
+    #[arg(long, value_name = "SHARD", conflicts_with = "deleted_since")]
+    kept_copy: Option<u32>,
 }
 
 impl SelectionArguments {
@@ -52,6 +55,7 @@ impl SelectionArguments {
             folder: self.folder.clone(),
             words: words.split_whitespace().map(str::to_owned).collect(),
             deleted_since,
+            kept_copy: self.kept_copy.map(ShardId),
         };
         Ok((source, selection))
     }

@@ -484,3 +484,43 @@ fn salvage_does_not_cross_a_rollback() {
         position = next;
     }
 }
+
+#[test]
+fn kept_copy_has_the_mail_that_a_rolled_back_source_lost() {
+    let mut scenario = Scenario::new(0);
+    let (id, from) = (scenario.accounts[0].id, scenario.accounts[0].shard);
+    let to = if from == ONE { TWO } else { ONE };
+    scenario.moves += 1;
+    scenario.move_step(to, id, AccountMoveStep::Begin);
+    let (round, noted_from) = (1, 1);
+    scenario.move_step(
+        from,
+        id,
+        AccountMoveStep::StartCopyRound { round, noted_from },
+    );
+    let kept = scenario.cluster.groups[&from].log.len();
+    scenario.deliver(0);
+    let AccountMoveReply::Fenced { record } = scenario.move_step(from, id, AccountMoveStep::Fence)
+    else {
+        panic!("the account was not fenced");
+    };
+    scenario.move_step(to, id, scenario.install_step(from, id));
+    scenario.move_step(to, id, AccountMoveStep::Complete { record });
+    scenario.recover(from, kept);
+    scenario.snapshot();
+    let source = scenario.open(scenario.cluster.time_ms);
+    let count = |kept_copy: Option<ShardId>| {
+        let selection = crate::selection::Selection {
+            kept_copy,
+            ..Default::default()
+        };
+        let contents = selection.read_account(&source, (from, id), |state| state.contents());
+        contents
+            .ok()
+            .map(|all| all.iter().map(|of| of.messages.len()).sum::<usize>())
+    };
+    assert_eq!(count(Some(to)), Some(count(None).unwrap() + 1));
+    for wrong in [from, ShardId::META, ShardId(9)] {
+        assert_eq!(count(Some(wrong)), None);
+    }
+}

@@ -11,9 +11,7 @@ use mailrook_store_api::{
         account_operation,
     },
 };
-use mailrook_types::{
-    Feature, Flags, MailboxId, MailboxName, Rights, RightsUpdate, SpecialUse, SystemFlags,
-};
+use mailrook_types::{Feature, Flags, MailboxId, MailboxName, Rights, RightsUpdate, SystemFlags};
 
 use super::rig::{A, B, Rig, address, mail};
 
@@ -283,13 +281,10 @@ async fn webmail_rule_follows_its_folder_but_no_successor() {
             rig.create(A, "Bills").await;
         }
         rig.deliver(&rig.node(), &mail(1)).await;
-        assert_eq!(rig.count(A, "Paid").await, 1);
+        let destination = if is_bound { "Paid" } else { "INBOX" };
+        assert_eq!(rig.count(A, destination).await, 1);
         if !is_bound {
-            let trash = account_operation::set_special_use(folder, Some(SpecialUse::Trash));
-            rig.write(A, trash).await;
-            rig.deliver(&rig.node(), &mail(3)).await;
-            assert_eq!(rig.count(A, "Paid").await, 1);
-
+            assert_eq!(rig.count(A, "Paid").await, 0);
             let successor = MailboxRef::Id(rig.create(A, "Bills").await);
             let share = account_operation::set_acl(
                 successor,

@@ -65,7 +65,7 @@ impl RunningServer {
             .listeners
             .status(self.not_ready_because(), node.as_ref());
         status.draining = self.client_drain.read().is_some();
-        let expiries = self.expiries();
+        let expiries = crate::tls::without_temporary(self.expiries());
         status.certificates = certificate_infos(&expiries);
         status.scrub = self.scrub.status();
         let orders = self.certificate_orders.get();

@@ -135,6 +135,7 @@ impl RunningServer {
         let mut report = HealthReport::of(local, &self.config.read());
         let secret_file = self.config.read().cluster.secret_file.clone();
         report.secret_fingerprint = secret_file.as_deref().and_then(secret_fingerprint);
+        report.ready_services = self.ready_services();
         report
     }
 

@@ -159,8 +159,10 @@ export class Filters {
       const paths = this.paths.value;
       const newPaths = (rule: Rule) => {
         const missing = missingFolders(rule, paths);
+        // Saving also binds the ids of earlier releases, so that they can follow later renames.
         return folderActions(rule).flatMap(
-          ({ mailboxId, path }) => (missing.includes(path) && paths.get(mailboxId)) || [],
+          ({ mailboxId, path, isBound }) =>
+            ((missing.includes(path) || isBound === false) && paths.get(mailboxId)) || [],
         );
       };
       return this.scripts.value?.rules.flatMap(newPaths).join("\n");

@@ -42,6 +42,8 @@ export function relinkFolders(rule: Rule, paths: FolderPaths): Rule {
   return mapFolders(rule, (action) => {
     const [atPath] = [...paths].find(([, path]) => !action.isBound && path === action.path) ?? [];
     if (atPath) return { ...action, mailboxId: action.mailboxId || atPath };
+    // A stored id without an account may be from before a restore, and then means an unrelated folder.
+    if (action.isBound === false) return action;
     return { ...action, path: paths.get(action.mailboxId) ?? action.path };
   });
 }
@@ -73,7 +75,7 @@ export function toStoredRule(rule: Rule, accountId: Id, paths: FolderPaths): Rul
 export function fromStoredRule(rule: Rule, accountId: Id): Rule {
   return mapFolders(rule, (action) => {
     const [mailboxId = "", owner] = action.mailboxId.split("@");
-    if (owner === undefined) return action;
+    if (owner === undefined) return mailboxId ? { ...action, isBound: false } : action;
     return owner === accountId ? { ...action, mailboxId, isBound: true } : { ...action, mailboxId: "" };
   });
 }

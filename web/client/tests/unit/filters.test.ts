@@ -328,3 +328,14 @@ test("an earlier rule does not pass to the folder that has taken its path", asyn
     ["b"],
   );
 });
+
+test("an earlier rule does not pass to the folder that has its id after a restore", async () => {
+  const server = new Server();
+  await server.tab().saveRule(rule("a"), null);
+  server.put("webmail", server.text().replace("M1@A", "M1"), true);
+  server.mailboxes = server.mailboxes.map((mailbox) => ({ ...mailbox, name: "Team" }));
+  const tab = server.tab();
+  await tab.changeRules((rules) => rules);
+  assert.doesNotMatch(server.text(), /Team/);
+  assert.ok(tab.needsAttention.value);
+});

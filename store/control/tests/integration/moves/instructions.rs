@@ -726,3 +726,34 @@ async fn complete_copy_is_kept_if_the_source_was_rolled_back() {
     assert_eq!(scene.stage(scene.target()).await, AccountMoveStage::Gone);
     scene.verify().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removal_erases_a_kept_copy() {
+    let mut scene = Scene::begin().await;
+    scene.rest().await;
+    scene.raise_level().await;
+    let (_gate, carried) = scene.held(opens, true).await;
+    carried.abort();
+    // The source serves the account again, as after a rollback.
+    let last = scene.last().await;
+    let unfence = ShardCommand::MoveAccount(mailrook_mailbox::AccountMoveCommand {
+        account: scene.account,
+        token: mailrook_mailbox::MoveFencingToken {
+            move_id: last.id,
+            takeover: last.takeover,
+        },
+        step: AccountMoveStep::Return,
+        cursor: Vec::new(),
+    });
+    ShardClient::shard_command(&scene.client, scene.home, unfence)
+        .await
+        .unwrap();
+    assert_eq!(
+        scene.stage(scene.target()).await,
+        AccountMoveStage::Complete
+    );
+    let address = mailrook_types::Address::parse("someone@example.test").unwrap();
+    scene.say(MetaCommand::RemoveAccount(address)).await;
+    assert_eq!(scene.stage(scene.target()).await, AccountMoveStage::Gone);
+    scene.cluster.end().await;
+}

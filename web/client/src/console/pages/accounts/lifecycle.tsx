@@ -15,6 +15,8 @@ import {
 } from "../../kit/index.ts";
 import { badgeColumn } from "../parts/columns.tsx";
 import { addressSettings, findReferences, previewRemoval } from "../parts/dependents.tsx";
+import { hiddenMailWarning } from "../parts/hidden-mail.ts";
+import { eachDomain } from "../parts/lists.ts";
 import { newAddress } from "../parts/new-address.ts";
 import { Outcome, TitledList, unreachedText, Warnings } from "../parts/notices.tsx";
 import { generatePassword, PASSWORD_FIELD } from "./security.tsx";
@@ -62,12 +64,13 @@ export function addAccount(): Action {
           const { account } = await call("account-add", { address, password: typed ?? generated, quota_bytes });
           // The generated password is shown even if the name is refused.
           const naming = name ? call("account-name", { address, name }).then(() => "", messageOf) : "";
-          return { account, failure: await naming };
+          const warning = await hiddenMailWarning(account.user, eachDomain()).catch(() => "");
+          return { account, warning, failure: await naming };
         },
-        result: ({ failure }) =>
-          (failure || !typed) && (
+        result: ({ failure, warning }) =>
+          (warning || failure || !typed) && (
             <>
-              <Warnings lines={[failure && `The account was added without its name: ${failure}`]} />
+              <Warnings lines={[warning, failure && `The account was added without its name: ${failure}`]} />
               {!typed && <Secret label={`Password of ${address}`} text={generated} />}
             </>
           ),
