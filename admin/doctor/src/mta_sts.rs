@@ -88,7 +88,7 @@ fn judge(notes: &mut FindingsBuilder, domain: &DnsName, hosts: &MxLookup, text: 
         MtaStsMode::Testing => notes.add(
             Severity::Advice,
             format!("The MTA-STS policy of {domain} matches its MX hosts, but is in testing mode."),
-            "Once TLS reports show no failures, set mode: enforce.",
+            "Once TLS reports show no failures, set `web.mta_sts = \"enforce\"`, or `mode: enforce` if another server hosts the policy.",
         ),
         MtaStsMode::Enforce => notes.good(format!("{domain} requires TLS for inbound mail (MTA-STS mode: enforce).")),
     }
@@ -131,6 +131,10 @@ mod tests {
                 (1, severity),
                 "{text}: {found:?}"
             );
+            if severity == Severity::Advice {
+                let advice = found[0].advice.as_deref().unwrap();
+                assert!(advice.contains("web.mta_sts"), "{advice}");
+            }
         }
         let test = Test::new();
         let found = examine(&test.site, &domain, &MxLookup::NoName).await;
