@@ -273,7 +273,7 @@ impl ScheduledMail<'_> {
             row.state = State::Drafted;
         }
         if !is_explicit && !self.mailboxes(row.account).await?.is_empty() {
-            self.notify(&row, envelope.as_ref()).await?;
+            self.notify(&row, &jobs, envelope.as_ref()).await?;
         }
         if let Some(held) = held {
             submissions.mark_canceled(&row.submission, held).await?;

@@ -104,6 +104,17 @@ impl Letter {
         assert_eq!(self.rig.messages().await, 1 + self.notices().await);
     }
 
+    async fn first_text_in(&self, mailbox: &str) -> String {
+        let store: &dyn Mailstore = &self.rig.cluster;
+        let (account, mailbox) = (self.rig.account, self.mailbox(mailbox).await);
+        let flags = (SystemFlags::NONE, SystemFlags::DELETED);
+        let uids = store.uids_by_flags(account, mailbox, None, flags).await;
+        let details = store.details(account, mailbox, uids.unwrap().unwrap(), 1);
+        let first = details.await.unwrap().unwrap().remove(0);
+        let text = mailrook_jmap_mail::read_range(store, account, first.hash, 0..first.body_size);
+        String::from_utf8_lossy(&text.await.unwrap()).into_owned()
+    }
+
     async fn notices(&self) -> u64 {
         let store: &dyn Mailstore = &self.rig.cluster;
         let status = store.status(self.rig.account, MailboxRef::Name(MailboxName::inbox()));
@@ -245,14 +256,17 @@ async fn draft_of_an_expunged_message_has_its_bcc() {
     let letter = Letter::waiting_in("Later").await;
     letter.move_to(&[], SystemFlags::SEEN).await;
     letter.sweep().await;
-    let store: &dyn Mailstore = &letter.rig.cluster;
-    let (account, drafts) = (letter.rig.account, letter.mailbox("Drafts").await);
-    let flags = (SystemFlags::DRAFT, SystemFlags::NONE);
-    let uids = store.uids_by_flags(account, drafts, None, flags).await;
-    let details = store.details(account, drafts, uids.unwrap().unwrap(), 1);
-    let draft = details.await.unwrap().unwrap().remove(0);
-    let text = mailrook_jmap_mail::read_range(store, account, draft.hash, 0..draft.body_size);
-    assert!(text.await.unwrap().starts_with(b"Bcc: far@b.test\r\n"));
+    let draft = letter.first_text_in("Drafts").await;
+    assert!(draft.starts_with("Bcc: far@b.test\r\n"), "{draft}");
+}
+
+#[tokio::test]
+async fn cancellation_notice_names_the_subject() {
+    let letter = Letter::waiting_in("Later").await;
+    letter.move_to(&[], SystemFlags::SEEN).await;
+    letter.sweep().await;
+    let notice = letter.first_text_in("INBOX").await;
+    assert!(notice.contains("\r\nSubject: x\r\n"), "{notice}");
 }
 
 #[tokio::test]
