@@ -1,6 +1,6 @@
 //! Dispatches backup work: by direct call on this node, and by network request to other nodes.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use mailrook_transport::ClusterNetwork;
 use mailrook_types::{NodeId, ShardId};
@@ -9,6 +9,7 @@ use super::{
     error::{ServiceError, TaskError},
     job::BackupJob,
     peers,
+    retention_marks::RetentionMark,
     worker::{ArchivedLog, BackupWorker, GroupProgress},
 };
 
@@ -58,6 +59,22 @@ impl BackupWorkers {
         }
         let call = peers::archive_log(job, shard, after, until);
         Ok(peers::send(&self.network, node, call).await?)
+    }
+
+    /// Lets nodes purge the entries that are archived at `to`. Does not wait, because a hung node
+    /// must not delay archiving, and the next round repeats the announcement.
+    pub fn announce_archived(&self, to: &str, marks: BTreeMap<NodeId, Vec<RetentionMark>>) {
+        for (node, marks) in marks {
+            if node == self.own_id {
+                self.own.move_marks(to, &marks);
+            } else {
+                let network = Arc::clone(&self.network);
+                let call = peers::announce_archived(to, marks);
+                tokio::spawn(async move {
+                    let _ = peers::send(&network, node, call).await;
+                });
+            }
+        }
     }
 
     /// Notifies nodes that a snapshot run has ended. An unreachable node discards the run on its

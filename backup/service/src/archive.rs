@@ -17,6 +17,7 @@ use super::{
     error::TaskError,
     job::BackupJob,
     replicas::{BackedUpGroup, Replicas},
+    retention_marks::marks_by_node,
     rollback_guard::RollbackGuard,
     rollback_record::RollbackStage,
     rollback_recovery::{RollbackRecovery, renew_moved},
@@ -238,6 +239,8 @@ impl ArchiveState {
             }
         }
         if behind.is_empty() {
+            // A node that has restarted retains its entire log again.
+            workers.announce_archived(&job.to, marks_by_node(&groups, &self.archived));
             return failure;
         }
         guard.check_generation(&groups).await?;
@@ -261,6 +264,7 @@ impl ArchiveState {
                 Err(cause) => failure = failure.and(Err(cause)),
             }
         }
+        workers.announce_archived(&job.to, marks_by_node(&groups, &self.archived));
         failure
     }
 

@@ -25,6 +25,7 @@ mod progress;
 mod records;
 mod replicas;
 mod repository_tasks;
+mod retention_marks;
 mod rollback_guard;
 mod rollback_record;
 mod rollback_recovery;

@@ -12,6 +12,7 @@ use super::{
     error::ServiceError,
     job::BackupJob,
     log_comparison::{BackupEnd, Continuity},
+    retention_marks::RetentionMark,
     rollback_step::{RollbackStep, StepReport},
     worker::{ArchivedLog, GroupProgress},
 };
@@ -42,6 +43,12 @@ pub enum BackupRequest {
         shard: u32,
         after: Option<u64>,
         until: u64,
+    },
+    /// Announces how far the logs are archived in the repository at `to`.
+    #[serde(rename = "backup-archived")]
+    Archived {
+        to: String,
+        marks: Vec<RetentionMark>,
     },
     /// Compares a group's backup with its log. Only the group's leader answers.
     #[serde(rename = "backup-compare")]
@@ -103,6 +110,12 @@ calls! {
     ) -> ArchivedLog {
         BackupRequest::Log { job: Box::new(job.clone()), shard: shard.0, after, until };
         BackupResponse::Log(archived) => archived,
+    }
+
+    /// Announces how far the logs are archived.
+    pub fn announce_archived(to: &str, marks: Vec<RetentionMark>) -> () {
+        BackupRequest::Archived { to: to.to_owned(), marks };
+        BackupResponse::Done => (),
     }
 
     /// Compares a group's backup with its leader's log.

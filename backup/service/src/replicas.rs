@@ -23,6 +23,8 @@ pub struct BackedUpGroup {
     pub leader: NodeId,
     /// Nodes with a running replica. Followers come first, because leaders are busier.
     pub nodes: Vec<NodeId>,
+    /// All voters and learners.
+    pub members: Vec<NodeId>,
 }
 
 /// Access to the replicas of all nodes.
@@ -128,6 +130,13 @@ fn seen(
             timeline: timeline_of(leader.term),
             leader: id,
             nodes,
+            members: leader
+                .voters
+                .iter()
+                .chain(&leader.learners)
+                .copied()
+                .map(NodeId)
+                .collect(),
         }),
     }
 }

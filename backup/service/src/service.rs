@@ -660,6 +660,10 @@ impl BackupService {
                 );
                 BackupResponse::Log(archived.await?)
             }
+            BackupRequest::Archived { to, marks } => {
+                self.workers.own.move_marks(&to, &marks);
+                BackupResponse::Done
+            }
             BackupRequest::Compare { shard, end } => {
                 let compared = compare_on_leader(&self.replicas.node, ShardId(shard), end);
                 BackupResponse::Compared(compared.await?)

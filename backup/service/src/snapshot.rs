@@ -478,6 +478,7 @@ mod tests {
             timeline: 0,
             leader: NodeId(1),
             nodes: nodes.iter().copied().map(NodeId).collect(),
+            members: Vec::new(),
         }
     }
 

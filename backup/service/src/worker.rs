@@ -27,6 +27,7 @@ use super::{
     omissions::Omissions,
     pacer::Pacer,
     progress::ReadProgress,
+    retention_marks::RetentionMark,
 };
 
 /// Nice value of the threads that read, encrypt and upload. Under CPU contention, each gets a tenth
@@ -447,6 +448,24 @@ impl BackupWorker {
         }
     }
 
+    /// Moves this node's retention marks for a repository to the end of its archive. Adds none,
+    /// because a node without that repository in its configuration would never release them.
+    pub fn move_marks(&self, to: &str, marks: &[RetentionMark]) {
+        for mark in marks {
+            let Some(group) = self.node.group(mark.shard) else {
+                continue;
+            };
+            let Some(index) = mark.index_on(timeline_of(group.status().term)) else {
+                continue;
+            };
+            let mut archived = self.archived.lock();
+            if let Some(retained) = archived.get_mut(&(mark.shard, to.to_owned())) {
+                *retained = index;
+                self.apply_lowest_mark(&archived, mark.shard);
+            }
+        }
+    }
+
     /// Releases the logs retained for a repository or a snapshot.
     pub fn release_logs(&self, to: &str) {
         let shards: Vec<ShardId> = (self.archived.lock().keys())
@@ -471,6 +490,10 @@ impl BackupWorker {
                 archived.remove(&name);
             }
         }
+        self.apply_lowest_mark(&archived, shard);
+    }
+
+    fn apply_lowest_mark(&self, archived: &BTreeMap<(ShardId, String), u64>, shard: ShardId) {
         let all = archived.iter().filter(|((of, _), _)| *of == shard);
         self.node
             .keep_log_after(shard, all.map(|(_, index)| *index).min());

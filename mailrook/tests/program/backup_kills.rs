@@ -307,6 +307,10 @@ fn killed_backup_and_restore_complete_on_retry_without_losing_mail() {
     let at = node_in_hand(nodes);
     restart(&mut nodes[at]);
     wait_for_archive(&nodes[0], moment);
+    // Replicas that do not archive release their logs too. The restores below would show a gap.
+    let (_, erased, said) = nodes[0].run(&["cluster", "erase-deleted", "--no-wait"]);
+    assert!(erased.contains("was erased on"), "{erased}{said}");
+    assert!(!erased.contains("has not archived"), "{erased}");
     let verified = nodes[0].done(&["backup", "verify"]);
     assert!(verified.contains("All backups are intact"), "{verified}");
     let sample = ["backup", "verify", "--restore", "2", "--key", &key];
