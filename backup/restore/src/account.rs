@@ -244,10 +244,11 @@ impl AccountRestore<'_> {
                     .push(format!("The account in the backup is {}.", record.address));
             }
             if is_staged {
-                report.notes.push("The restored account has a new ID.".to_owned());
-if !self.server.reports_feature(Feature::PostmasterAliases) {
-report.notes.push(POSTMASTER_NOTE.to_owned());
-}
+                let note = "The restored account has a new ID.";
+                report.notes.push(note.to_owned());
+                if !self.server.reports_feature(Feature::PostmasterAliases) {
+                    report.notes.push(POSTMASTER_NOTE.to_owned());
+                }
             }
             let transfer = MailTransfer {
                 restore: self,

@@ -27,16 +27,23 @@ impl StoreClient {
         let mut completed = 0;
         let mut unreachable = BTreeSet::new();
         let mut first_error = None;
+        let mut is_stalled = false;
         let mut removals = self.list(meta_list::removals());
         while let Some(removal) = removals.next_record().await? {
             if unreachable.contains(&removal.shard) {
                 continue;
             }
-            match self.complete_removal(removal.account, removal.shard).await {
-                Ok(()) => completed += 1,
-                Err(error) => {
-                    unreachable.insert(removal.shard);
-                    first_error.get_or_insert(error);
+            if let Err(error) = self.delete_on_shard(removal.account, removal.shard).await {
+                unreachable.insert(removal.shard);
+                first_error.get_or_insert(error);
+            } else if !is_stalled {
+                match self.close_removal(removal.account, removal.shard).await {
+                    Ok(()) => completed += 1,
+                    Err(error) => {
+                        // Another shard may be at fault, so this one still deletes its mail.
+                        is_stalled = true;
+                        first_error.get_or_insert(error);
+                    }
                 }
             }
         }
@@ -56,6 +63,10 @@ impl StoreClient {
         shard: ShardId,
     ) -> Result<(), StoreError> {
         self.delete_on_shard(account, shard).await?;
+        self.close_removal(account, shard).await
+    }
+
+    async fn close_removal(&self, account: AccountId, shard: ShardId) -> Result<(), StoreError> {
         self.discard_kept_copies(account, shard).await?;
         let call = meta_command::end_removal(account);
         self.inner.groups.write_meta(&call).await

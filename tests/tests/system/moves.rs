@@ -324,8 +324,6 @@ fn moves_are_planned_paused_shown_and_cancelled() {
     .unwrap();
     assert_ne!(shard_of(&node, one), to);
     let pins = || json(&node, &["mailbox", "move", "pins"]);
-    assert_eq!(pins(), serde_json::json!([one]));
-    said(&node, &["mailbox", "move", "unpin", one]);
     assert_eq!(pins(), serde_json::json!([]));
     // A script that is larger than a log entry moves with its account.
     let script = "# a comment that fills the script\r\n".repeat(25_000);
@@ -356,6 +354,9 @@ fn moves_are_planned_paused_shown_and_cancelled() {
     assert_eq!(shard_of(&node, one), to);
     assert!(said(&node, &["sieve", "get", one]) == script);
     assert_eq!(replies_after("second"), Some(1));
+    assert_eq!(pins(), serde_json::json!([one]));
+    said(&node, &["mailbox", "move", "unpin", one]);
+    assert_eq!(pins(), serde_json::json!([]));
     // Moves from a file, to a node; an account that is there already stays.
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(file.path(), format!("# two of them\n{one}\n{two}\n")).unwrap();
