@@ -14,7 +14,7 @@ import { syncMailCache } from "./offline/mail-cache.ts";
 import { readSnapshot, removeSnapshot } from "./offline/snapshot.ts";
 import { endNotifications, followPush } from "./push.ts";
 import { readCookie } from "./session/cookies.ts";
-import { followLifetime, isAbandoned } from "./session/lifetime.ts";
+import { followLifetime, isAbandoned, stayOpenDuring } from "./session/lifetime.ts";
 import { finishSignOut, type LockReason, lockReason, SETTLE_MS_MAX, signOut } from "./session/sign-out.ts";
 import { openVault } from "./session/vault.ts";
 import type { Texts } from "./texts/en.ts";
@@ -79,7 +79,9 @@ async function leaveLocked(app: App, reason: LockReason): Promise<void> {
   const isSettled = (await Promise.race([app.settle(), outage, sleep(SETTLE_MS_MAX)])) && app.unsaved.size === 0;
   close(app);
   if (reason !== "idle") history.replaceState(null, "", "./");
-  const finished = reason === "otherTab" ? null : finishSignOut().then((provider) => provider ?? "./");
+  // The tab that signed out goes first, to get the provider's logout page. But it may be closed before it succeeds.
+  const turn = reason === "otherTab" ? sleep(SETTLE_MS_MAX + OUTAGE_WAIT_MS) : Promise.resolve();
+  const finished = turn.then(finishSignOut).then((provider) => provider ?? "./");
   if (reason === "user") {
     forgetImageSenders();
     // Leaving the page also clears its memory, but would hide the warning.
@@ -133,7 +135,7 @@ async function enter(): Promise<void> {
   lockReason.value = null;
   try {
     const snapshot = settings.value.keepsMail ? await readSnapshot().catch(() => null) : null;
-    const connection = await Connection.open(snapshot?.session ?? null);
+    const connection = await stayOpenDuring(Connection.open(snapshot?.session ?? null));
     const facts = connection.session.mailrookBrowser;
     if (await isAbandoned(facts)) {
       signOut("idle");

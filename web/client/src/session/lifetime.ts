@@ -29,12 +29,25 @@ export async function staySignedIn(): Promise<void> {
   tabs.postMessage("stay");
 }
 
+/** The time that this page has waited for the server does not count. */
+const isRecent = (ageMs: number) => ageMs - performance.now() < CLOSED_MS_MAX;
+
+/** True if this page follows an open tab. Chromium discards background tabs to save memory, and reloads them later. */
+function followsOpenTab(): boolean {
+  const { wasDiscarded } = document as { wasDiscarded?: boolean };
+  return wasDiscarded || isRecent(Date.now() - readStored(localStorage, OPEN_KEY, 0));
+}
+
+/** Counts a reloaded page as open while it waits for the server, because its user may reload it again. */
+export function stayOpenDuring<T>(wait: Promise<T>): Promise<T> {
+  const note = () => writeStored(localStorage, OPEN_KEY, Date.now());
+  if (followsOpenTab()) addEventListener("pagehide", note);
+  return wait.finally(() => removeEventListener("pagehide", note));
+}
+
 /** True if the session has outlived its tabs. A browser that restores tabs also restores their cookies. */
 export async function isAbandoned(facts: BrowserFacts | undefined): Promise<boolean> {
-  if (!facts?.isTemporary) return false;
-  const unseenMs = Math.min(facts.idleSeconds * 1000, Date.now() - readStored(localStorage, OPEN_KEY, 0));
-  // The time that this page has waited for the server does not count.
-  if (unseenMs - performance.now() < CLOSED_MS_MAX) return false;
+  if (!facts?.isTemporary || isRecent(facts.idleSeconds * 1000) || followsOpenTab()) return false;
   return !(await navigator.locks.query()).held?.some(({ name }) => name === OPEN_LOCK);
 }
 

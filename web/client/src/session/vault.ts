@@ -53,8 +53,10 @@ export class Vault implements EntryStorage {
   async load(name: string): Promise<void> {
     try {
       const stored = localStorage.getItem(this.prefix + name);
-      if (stored === null) this.texts.delete(name);
-      else this.texts.set(name, this.cipher ? await this.cipher.openText(fromBase64(stored)) : stored);
+      const text = stored && this.cipher ? await this.cipher.openText(fromBase64(stored)) : stored;
+      if (localStorage.getItem(this.prefix + name) !== stored) return await this.load(name);
+      if (text === null) this.texts.delete(name);
+      else this.texts.set(name, text);
       this.revision.value += 1;
     } catch {
       // See above.

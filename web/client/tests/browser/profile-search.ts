@@ -36,11 +36,11 @@ function* contentsOf(file: Buffer): Generator<Buffer> {
 /** Returns a file for each marker that is found, by the marker's name. */
 export async function findMarkers(profile: string, markers: Record<string, string>): Promise<Record<string, string>> {
   const found: Record<string, string> = {};
+  const wanted = Object.entries(markers).map(([name, marker]) => ({ name, forms: formsOf(marker) }));
   for (const path of await readdir(profile, { recursive: true })) {
     const file = await readFile(join(profile, path)).catch(() => Buffer.alloc(0));
     for (const content of contentsOf(file))
-      for (const [name, marker] of Object.entries(markers))
-        if (formsOf(marker).some((form) => content.includes(form))) found[name] = path;
+      for (const { name, forms } of wanted) if (forms.some((form) => content.includes(form))) found[name] = path;
   }
   return found;
 }

@@ -24,11 +24,14 @@ import { emailsOf } from "./writer.ts";
 const program = process.env.MAILROOK_BIN;
 const skip = !program && "MAILROOK_BIN names no program";
 
-const IDLE_MS = 20_000;
+const IDLE_MS = 15_000;
 
 const markersFor = <Name extends string>(...names: Name[]) =>
   Object.fromEntries(names.map((name) => [name, newMarker()])) as Record<Name, string>;
-const marks = markersFor("subject", "text", "photo", "pdf", "fileName", "folder", "sent", "draft", "upload");
+const marks = {
+  ...markersFor("sender", "subject", "text", "photo", "pdf", "fileName", "folder", "label"),
+  ...markersFor("sent", "draft", "upload"),
+};
 
 let cluster: Cluster;
 let front: Server;
@@ -40,7 +43,7 @@ let anna: Account;
 
 before(async () => {
   if (!program) return;
-  cluster = await Cluster.start(program, { backs: 1, fronts: 0 }, 8);
+  cluster = await Cluster.start(program, { backs: 1, fronts: 0 }, 9);
   // Over plain HTTP, because Chromium caches nothing from a server whose certificate it does not trust.
   front = listenInFront(new URL(cluster.address), 0);
   await once(front, "listening");
@@ -90,12 +93,13 @@ async function arrive(stays = false): Promise<void> {
     `Content-Type: ${type}\nContent-Disposition: attachment; filename=${marks.fileName}.${type.slice(-3)}\n` +
     `Content-Transfer-Encoding: base64\n\n${content.toString("base64").replace(/.{76}/g, "$&\n")}`;
   const parts = [
-    `From: ben@example.org\nSubject: ${marks.subject}\nContent-Type: multipart/mixed; boundary=b\n`,
+    `From: ${marks.sender}@example.org\nSubject: ${marks.subject}\nContent-Type: multipart/mixed; boundary=b\n`,
     `Content-Type: text/html\n\n<p>${marks.text}</p>`,
     file("image/png", Buffer.concat([DOT, Buffer.from(marks.photo)])),
     file("application/pdf", pdf([`% ${marks.pdf}\n0 0 9 9 re f`])),
   ];
-  await cluster.importMessage(anna, `${parts.join("\n--b\n")}\n--b--\n`);
+  const { id } = await cluster.importMessage(anna, `${parts.join("\n--b\n")}\n--b--\n`);
+  await cluster.call(anna, "Email/set", { update: { [id]: { keywords: { [marks.label]: true } } } });
   await cluster.call(anna, "Mailbox/set", { create: { folder: { name: marks.folder } } });
   await openBrowser();
   await signIn(anna, stays);
@@ -109,17 +113,23 @@ async function write(text: string): Promise<void> {
   await page.keyboard.insertText(text);
 }
 
-async function useMail(): Promise<void> {
-  await page.getByRole("link", { name: marks.folder }).click();
+async function readMail(): Promise<void> {
   await page.getByRole("searchbox").fill(marks.subject);
   await page.keyboard.press("Enter");
   await page.locator(".row a", { hasText: marks.subject }).click();
   await page.frameLocator(".message-body iframe").getByText(marks.text).waitFor();
   await page.locator(".thumbnail img").waitFor();
+}
+
+async function useMail(): Promise<void> {
+  for (const name of [marks.folder, marks.label]) await page.locator(".side").getByRole("link", { name }).click();
+  await readMail();
   await page.getByTitle(`Preview ${marks.fileName}.pdf`).click();
   await page.locator(".pdf-page canvas").waitFor();
   await page.keyboard.press("Escape");
   await write(marks.sent);
+  await button("Save as template").click();
+  await page.getByText("Saved to Templates").waitFor();
   await button("Send").click();
   await page.locator(".notice").getByText("Sent", { exact: true }).waitFor();
 }
@@ -143,6 +153,21 @@ async function expectDraftBack(): Promise<void> {
   const drafts = async () => (await emailsOf(cluster, anna)).filter(({ role }) => role === "drafts");
   const shown = async () => (await drafts()).map(({ text, attachments }) => [text.trim(), attachments[0]?.name]);
   await expectSoon(shown, [[marks.draft, `${marks.upload}.txt`]]);
+}
+
+/** Moves on the clock of this tab, and the idle time that it learns from the server. */
+async function skipMinute(): Promise<void> {
+  const shift = () => {
+    const [{ now }, { json }] = [Date, Response.prototype];
+    Date.now = () => now() + 60_000;
+    Response.prototype.json = async function () {
+      const value = await json.call(this);
+      if (value?.mailrookBrowser) value.mailrookBrowser.idleSeconds += 60;
+      return value;
+    };
+  };
+  await page.addInitScript(shift);
+  await page.evaluate(shift);
 }
 
 const hasSession = async () => /Chrome/.test(cluster.command("session", "list", "--account", anna.user));
@@ -202,7 +227,7 @@ test("offline reading stays signed in, and signing out leaves neither mail nor k
 
 test("signing out in an outage locks all tabs, and keeps the next person out", { skip }, async () => {
   await arrive(true);
-  await useMail();
+  await readMail();
   const other = await browser.newPage();
   await other.goto(link.address);
   await other.getByText(marks.subject).waitFor();
@@ -224,24 +249,66 @@ test("signing out in an outage locks all tabs, and keeps the next person out", {
 test("a session survives a reload, but not the browser, even one that restores its cookies", { skip }, async () => {
   await arrive();
   await useMail();
+  await skipMinute();
   await page.reload();
   await page.frameLocator(".message-body iframe").getByText(marks.text).waitFor();
   assert.equal(await page.getByRole("searchbox").inputValue(), marks.subject);
   await writeInOutage();
   const cookies = await browser.cookies();
   await closeAndSearch();
-  await Promise.all([openBrowser(), sleep(16_000)]);
+  await openBrowser();
+  // The first minute passed before the reload.
+  await skipMinute();
+  await skipMinute();
   assert.deepEqual(await browser.cookies(), []);
   await browser.addCookies(cookies);
   await page.goto(link.address);
   await form();
   await expectSoon(hasSession, false);
+  page = await browser.newPage();
   await expectDraftBack();
+});
+
+test("a session survives reloads in an outage and a discarded tab, and any tab completes its sign-out", {
+  skip,
+}, async () => {
+  await arrive();
+  const expectInbox = async (after: string) => {
+    await page.locator(".side, .sign-in").waitFor();
+    assert.equal(await page.locator(".side").count(), 1, `signed out after ${after}`);
+  };
+  await page.route("**/jmap/session", (route) => route.abort());
+  await Promise.all([
+    page.waitForEvent("requestfailed", (request) => request.url().endsWith("/session")),
+    page.reload(),
+  ]);
+  await skipMinute();
+  await page.reload();
+  await page.unrouteAll();
+  await expectInbox("two reloads");
+
+  await page.goto("about:blank");
+  await skipMinute();
+  await page.addInitScript(() => Object.defineProperty(document, "wasDiscarded", { value: true }));
+  await page.goto(link.address);
+  await expectInbox("a discard");
+
+  const other = await browser.newPage();
+  await other.goto(link.address);
+  await other.getByText(marks.subject).waitFor();
+  await other.clock.install();
+  await page.route("**/auth/logout", (route) => route.abort());
+  await signOut();
+  await form(other);
+  await page.goto("about:blank");
+  assert.ok(await hasSession());
+  await other.clock.fastForward(15_000);
+  await expectSoon(hasSession, false);
 });
 
 test("a revoked session's draft returns after a rename", { skip }, async () => {
   await arrive(true);
-  await useMail();
+  await readMail();
   await writeInOutage();
   cluster.command("session", "kill", "--account", anna.user);
   await expectSoon(hasSession, false);
@@ -266,7 +333,7 @@ test("plain drafts, files and requests of version 0.3.0 are taken over", { skip 
     };
   });
   await page.reload();
-  await useMail();
+  await readMail();
   await writeInOutage();
   await browser.clearCookies();
   await browser.close();
@@ -285,7 +352,7 @@ test("typing keeps a session, and arriving mail does not", { skip }, async () =>
     await cluster.kill(node);
   }
   await arrive();
-  await useMail();
+  await readMail();
   await write(marks.draft);
   await page.keyboard.type("slow typing.", { delay: IDLE_MS / 10 });
   assert.ok(await hasSession());
