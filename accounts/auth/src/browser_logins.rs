@@ -146,6 +146,18 @@ impl BrowserLogins {
     /// # Errors
     /// Fails if the form must be submitted again, or if the login cannot be verified.
     pub async fn log_in(&self, form: BrowserLogin<'_>) -> Result<String, BrowserLoginFailure> {
+        self.log_in_with_guard(form, None).await
+    }
+
+    /// Starts a browser session that also needs the [guard](crate::new_session_guard), if given.
+    ///
+    /// # Errors
+    /// Fails like [`Self::log_in`].
+    pub async fn log_in_with_guard(
+        &self,
+        form: BrowserLogin<'_>,
+        guard: Option<&str>,
+    ) -> Result<String, BrowserLoginFailure> {
         let user = self.check_form_password(form).await?;
         let Some(password) = &user.password else {
             return Err(BrowserLoginFailure::Unavailable);
@@ -160,6 +172,7 @@ impl BrowserLogins {
             SessionLogin::Password(password.version),
             form.device,
             form.address,
+            guard,
         );
         let cookie = session.await?;
         // Enabling a second factor terminates existing sessions, but this session may have been
@@ -251,6 +264,7 @@ impl BrowserLogins {
         new_password: &str,
         device: &str,
         address: Option<IpAddr>,
+        guard: Option<&str>,
     ) -> Result<String, AccountChangeError> {
         let refused = |text: &str| AccountChangeError::Refused(text.to_owned());
         let account = self.directory.account_by_id(user.account).await?;
@@ -282,7 +296,9 @@ impl BrowserLogins {
         self.end_sessions_where(record.id, by_provider).await?;
         let tables = &*self.tables;
         let new = SessionLogin::Password(new.version);
-        let session = self.sessions.begin(tables, record.id, new, device, address);
+        let session = self
+            .sessions
+            .begin(tables, record.id, new, device, address, guard);
         Ok(session.await?)
     }
 

@@ -37,6 +37,7 @@ use crate::{
     directory_reads::{READ_AHEAD, unsuspended_account},
     oidc_grant::ProviderGrant,
     revocation::{LoginGrant, recheck_sessions},
+    session_guard,
 };
 
 /// Default idle timeout of a persistent browser session.
@@ -55,7 +56,7 @@ const TRUSTED_MAX: usize = 20_000;
 /// Device names are truncated to this length. A typical user agent string has about 120 characters.
 const DEVICE_CHARS_MAX: usize = 200;
 /// Length of a session secret: 256 bits, too long to guess.
-const SECRET_LEN: usize = 32;
+pub(crate) const SECRET_LEN: usize = 32;
 /// Length of the secret's hash in a row key. The hash is also the session id shown to the user.
 const ID_LEN: usize = 16;
 
@@ -243,11 +244,10 @@ impl BrowserSessions {
         login: SessionLogin,
         device: &str,
         address: Option<IpAddr>,
+        guard: Option<&str>,
     ) -> Result<String, StoreError> {
-        let mut secret = [0; SECRET_LEN];
-        getrandom::fill(&mut secret).map_err(|error| {
-            StoreError::Internal(format!("cannot generate random bytes: {error}"))
-        })?;
+        let secret = random_secret()?;
+        let secret = guard.map_or(secret, |guard| session_guard::bind(secret, guard));
         self.make_room(tables, account).await?;
         let now = Timestamp::now();
         let printable = device.chars().filter(|c| !c.is_control());
@@ -571,10 +571,21 @@ fn row_key((account, id): SessionKey) -> [u8; 8 + ID_LEN] {
 }
 
 pub(crate) fn session_key(cookie: &str) -> Option<SessionKey> {
+    parse_cookie(cookie).map(|(account, secret)| (account, BrowserSessionId::of_secret(&secret)))
+}
+
+pub(crate) fn parse_cookie(cookie: &str) -> Option<(AccountId, [u8; SECRET_LEN])> {
     let (account, secret) = cookie.split_once('.')?;
     let account = u64::from_str_radix(account, 16).ok()?;
     let secret: [u8; SECRET_LEN] = URL_SAFE_NO_PAD.decode(secret).ok()?.try_into().ok()?;
-    Some((AccountId(account), BrowserSessionId::of_secret(&secret)))
+    Some((AccountId(account), secret))
+}
+
+pub(crate) fn random_secret() -> Result<[u8; SECRET_LEN], StoreError> {
+    let mut secret = [0; SECRET_LEN];
+    getrandom::fill(&mut secret)
+        .map_err(|error| StoreError::Internal(format!("cannot generate random bytes: {error}")))?;
+    Ok(secret)
 }
 
 #[cfg(test)]

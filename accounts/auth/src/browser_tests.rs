@@ -244,7 +244,9 @@ async fn user_changes_the_password_and_stays() {
     let user = front.user().await;
     let change = async |present, new| {
         let logins = &front.logins;
-        logins.change_password(&user, present, new, "", None).await
+        logins
+            .change_password(&user, present, new, "", None, None)
+            .await
     };
     let wrong = change("wrong", "long enough").await;
     assert_eq!(refusal(wrong), "the current password is incorrect");

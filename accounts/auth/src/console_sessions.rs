@@ -137,7 +137,7 @@ impl BrowserLogins {
         });
         let device = format!("Admin console: {device}");
         self.sessions
-            .begin(&*self.tables, login.account, grant, &device, client)
+            .begin(&*self.tables, login.account, grant, &device, client, None)
             .await
     }
 

@@ -49,6 +49,7 @@ mod pending_conversions;
 mod refused_login_log;
 mod revocation;
 mod second_factor;
+mod session_guard;
 mod session_lifetime;
 mod storage_key;
 mod stored_login;
@@ -113,6 +114,7 @@ pub use revocation::{
 pub use second_factor::{
     NewTotpKey, has_second_factor, issue_second_factor, second_factor, turn_off_second_factor,
 };
+pub use session_guard::{is_guard_satisfied, new_session_guard};
 pub use session_lifetime::{SessionKind, SessionLifetime};
 pub use storage_key::inherit_storage_key;
 pub use stored_login::StoredLogin;

@@ -84,6 +84,8 @@ pub struct SignOnReturn<'a> {
 pub struct SignOnSession {
     /// Value of the session cookie.
     pub cookie: String,
+    /// Value of the [guard](crate::new_session_guard) cookie.
+    pub guard: String,
     /// ID token, which the browser keeps for [`SingleSignOn::logout_url`].
     pub id_token: String,
 }
@@ -152,10 +154,15 @@ impl SingleSignOn {
             sessions.end(tables, record.id, old).await?;
         }
         let login = SessionLogin::Provider(grant);
-        let cookie = sessions.begin(tables, record.id, login, back.device, address);
+        let guard = crate::new_session_guard()?;
+        let cookie = sessions.begin(tables, record.id, login, back.device, address, Some(&guard));
         let cookie = cookie.await?;
         tracing::info!(user = %record.address, "logged in by single sign-on");
-        Ok(SignOnSession { cookie, id_token })
+        Ok(SignOnSession {
+            cookie,
+            guard,
+            id_token,
+        })
     }
 
     /// Finishes a sign-in to the admin console, without starting a session.

@@ -168,7 +168,7 @@ async fn oidc_sessions_end_when_the_user_changes_the_password() {
     let logins = &rig.front.logins;
     let own = rig.sign_in(json!({})).await.unwrap();
     let other = rig.sign_in(json!({"sid": "second"})).await.unwrap();
-    let changed = logins.change_password(&own, "secret", "long enough", "", None);
+    let changed = logins.change_password(&own, "secret", "long enough", "", None, None);
     let cookie = changed.await.unwrap();
     assert!(!rig.is_signed_in(&other).await);
     let user = logins.user_of_cookie(&cookie).await.unwrap();

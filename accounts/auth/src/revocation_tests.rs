@@ -222,7 +222,8 @@ async fn each_revocation_ends_its_sessions_and_no_others() {
                 ),
                 "admin sets password" => scene.set_password("newer").await,
                 "user sets password" => {
-                    let changed = logins.change_password(owner, "secret", "long enough", "", None);
+                    let changed =
+                        logins.change_password(owner, "secret", "long enough", "", None, None);
                     changed.await.unwrap();
                 }
                 "second factor" => {

@@ -1,6 +1,6 @@
 /**
- * Signing out, in all tabs. Only the server can remove the session's cookie, so the browser notes the order first, and
- * no page opens an account until the server has carried it out.
+ * Signing out, in all tabs. The page destroys the guard cookie, without which the server refuses the session. It also
+ * notes the order, and no page opens an account until the server has revoked the session.
  */
 import { signal } from "@preact/signals";
 import { fetchReply, untilAnswered } from "../jmap/http.ts";
@@ -23,9 +23,16 @@ tabs.addEventListener("message", ({ data }) => {
   if (data === "lock") lockReason.value ??= "otherTab";
 });
 
+function destroyGuard(): void {
+  if (readCookie("signing-out")) writeCookie("guard", "");
+}
+
 export function signOut(reason: LockReason = "user"): void {
   writeCookie("signing-out", "1");
   writeCookie("offline-key", "");
+  // Locked tabs need the guard for their last changes. It expires even if this tab crashes.
+  writeCookie("guard", readCookie("guard") ?? "", SETTLE_MS_MAX / 1000);
+  addEventListener("pagehide", destroyGuard);
   tabs.postMessage("lock");
   lockReason.value ??= reason;
 }
@@ -34,6 +41,7 @@ export function signOut(reason: LockReason = "user"): void {
 export async function finishSignOut(): Promise<string | undefined> {
   if (!readCookie("signing-out")) return;
   await navigator.locks.request(OPEN_LOCK, { signal: AbortSignal.timeout(SETTLE_MS_MAX) }, () => {}).catch(() => {});
+  destroyGuard();
   // One tab at a time, so that no late retry ends the next user's session.
   return await navigator.locks.request("mailrook.sign-out", async () => {
     if (!readCookie("signing-out")) return;

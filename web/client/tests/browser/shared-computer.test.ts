@@ -43,7 +43,7 @@ let anna: Account;
 
 before(async () => {
   if (!program) return;
-  cluster = await Cluster.start(program, { backs: 1, fronts: 0 }, 9);
+  cluster = await Cluster.start(program, { backs: 1, fronts: 0 }, 10);
   // Over plain HTTP, because Chromium caches nothing from a server whose certificate it does not trust.
   front = listenInFront(new URL(cluster.address), 0);
   await once(front, "listening");
@@ -244,6 +244,21 @@ test("signing out in an outage locks all tabs, and keeps the next person out", {
   await signIn(cluster.accounts[0]);
   await Promise.all([page.waitForEvent("load"), signOut()]);
   await expectDraftBack();
+});
+
+test("deleting the note of a sign-out in an outage does not bring the session back", { skip }, async () => {
+  await arrive(true);
+  const hasGuard = async () => (await browser.cookies()).some(({ name }) => name === "__Host-mailrook-guard");
+  assert.ok(await hasGuard());
+  link.set("cut");
+  await signOut();
+  await page.goto("about:blank");
+  await expectSoon(hasGuard, false);
+  await browser.clearCookies({ name: "__Host-mailrook-signing-out" });
+  link.set("up");
+  await page.goto(link.address);
+  await form();
+  assert.ok(await hasSession());
 });
 
 test("a session survives a reload, but not the browser, even one that restores its cookies", { skip }, async () => {

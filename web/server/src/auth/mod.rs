@@ -3,7 +3,7 @@
 //!
 //! | path | request | response |
 //! |---|---|---|
-//! | `POST /auth/login` | `{"username","password","code"?,"staySignedIn"?}` | 204 with the cookie; 401 `{"type":"credentials"\|"codeRequired"\|"wait","retryAfter"?}`; 403 `{"type":"homeElsewhere"}` |
+//! | `POST /auth/login` | `{"username","password","code"?,"staySignedIn"?}` | 204 with the cookie, and with `staySignedIn` also its guard cookie; 401 `{"type":"credentials"\|"codeRequired"\|"wait","retryAfter"?}`; 403 `{"type":"homeElsewhere"}` |
 //! | `POST /auth/logout` | | 204, or `{"location"}`, where the browser signs out at the identity provider |
 //! | `GET /auth/single-sign-on` | | `{"name","url"}`, or `null` if it is not offered |
 //! | `GET /auth/login` | | `{"hasPassword","isSynced","isSingleSignOn","isRecent"}` |
@@ -44,14 +44,17 @@ use axum::{
     response::{AppendHeaders, IntoResponse, Response},
     routing::{delete, get, post},
 };
-use mailrook_auth::{BrowserLogin, BrowserLoginFailure, BrowserLogins, RequestUser, SessionKind};
+use mailrook_auth::{
+    BrowserLogin, BrowserLoginFailure, BrowserLogins, RequestUser, SessionKind, is_guard_satisfied,
+    new_session_guard,
+};
 use serde::Deserialize;
 use serde_json::json;
 
 pub use refusal::AuthRefusal;
 use single_sign_on::{WebmailSignOn, sign_out_cookies};
 pub use user::{ClientAddress, SignedInUser};
-use user::{SESSION_COOKIE, SessionUser};
+use user::{GUARD_COOKIE, SESSION_COOKIE, SessionUser, cookie};
 pub(crate) use user::{require_own_page, session_cookie};
 
 /// Maximum request size; names and passwords are short.
@@ -130,8 +133,13 @@ async fn log_in(
         device: &device,
         address,
     };
-    let cookie = Box::pin(logins.log_in(login)).await?;
-    Ok(with_cookie(&cookie, max_age_of(kind)))
+    // Callers that predate the field may keep only one cookie.
+    let guard = form
+        .stay_signed_in
+        .map(|_| new_session_guard())
+        .transpose()?;
+    let cookie = Box::pin(logins.log_in_with_guard(login, guard.as_deref())).await?;
+    Ok(with_cookie(&cookie, guard.as_deref(), max_age_of(kind)))
 }
 
 async fn record_activity(
@@ -153,7 +161,7 @@ async fn stay_signed_in(
     let is_live = logins.record_activity(&user, Some(kind)).await?;
     let cookie = session_cookie(&headers).filter(|_| is_live);
     let cookie = cookie.ok_or(BrowserLoginFailure::Credentials)?;
-    Ok(with_cookie(cookie, max_age_of(kind)))
+    Ok(with_cookie(cookie, guard_of(&headers), max_age_of(kind)))
 }
 
 async fn change_password(
@@ -167,10 +175,12 @@ async fn change_password(
     let lifetime = logins.session_lifetime(&user).await?;
     let kind = lifetime.ok_or(BrowserLoginFailure::Credentials)?.kind;
     let device = device(&headers, kind);
-    let changed = logins.change_password(&user, present, new, &device, address);
+    let guard = guard_of(&headers);
+    let changed = logins.change_password(&user, present, new, &device, address, guard);
     let cookie = Box::pin(changed).await?;
     log_change(&user, address, "password changed by its user", None);
-    Ok(with_cookie(&cookie, max_age_of(kind)))
+    // The guard is not set again, so that a late response cannot undo a sign-out.
+    Ok(with_cookie(&cookie, None, max_age_of(kind)))
 }
 
 /// Logs a change that a user made to their own credentials or sessions. `name` is the name of an
@@ -198,8 +208,8 @@ async fn log_out(
 ) -> Result<Response, AuthRefusal> {
     require_own_page(&headers)?;
     let mut location = None;
-    // An already expired session needs no logout.
-    if let Some(cookie) = session_cookie(&headers)
+    // An already expired session needs no logout. The page has destroyed the guard by now.
+    if let Some(cookie) = cookie(&headers, SESSION_COOKIE)
         && let Ok(user) = logins.user_of_cookie(cookie).await
         && let Some(session) = user.session
     {
@@ -208,7 +218,7 @@ async fn log_out(
             location = sign_on.logout_url(&headers).await;
         }
     }
-    let mut response = with_cookie("", Some(0));
+    let mut response = with_cookie("", None, Some(0));
     if let Some(location) = location {
         let cookie = [(header::SET_COOKIE, session_cookie_header("", Some(0)))];
         response = (cookie, accounts::private(json!({"location": location}))).into_response();
@@ -220,13 +230,25 @@ async fn log_out(
     Ok((clear, AppendHeaders(cookies), response).into_response())
 }
 
-/// Builds a response that sets the session cookie.
-fn with_cookie(value: &str, max_age: Option<u32>) -> Response {
+/// Returns the guard of the request's session, if it needs one.
+fn guard_of(headers: &HeaderMap) -> Option<&str> {
+    let session = session_cookie(headers)?;
+    cookie(headers, GUARD_COOKIE).filter(|_| !is_guard_satisfied(session, None))
+}
+
+/// Builds a response that sets the session cookie, and optionally its guard.
+fn with_cookie(value: &str, guard: Option<&str>, max_age: Option<u32>) -> Response {
     let headers = [
         (header::SET_COOKIE, session_cookie_header(value, max_age)),
         (header::CACHE_CONTROL, "no-store".to_owned()),
     ];
-    (StatusCode::NO_CONTENT, headers).into_response()
+    let guard = guard.map(|guard| (header::SET_COOKIE, guard_cookie_header(guard, max_age)));
+    (StatusCode::NO_CONTENT, headers, AppendHeaders(guard), ()).into_response()
+}
+
+/// Builds the guard cookie, which the page must be able to remove.
+fn guard_cookie_header(value: &str, max_age: Option<u32>) -> String {
+    strict_cookie(GUARD_COOKIE, value, "/", max_age).replace(" HttpOnly;", "")
 }
 
 /// Builds the session cookie. With the `__Host-` prefix and no domain, no other host can set or

@@ -28,8 +28,8 @@ use mailrook_oauth::{AuthorizationResponse, FlowSecret};
 use serde_json::json;
 
 use super::{
-    COOKIE_MAX_AGE_SECONDS, ClientAddress, REQUEST_BYTES_MAX, device, max_age_of, session_cookie,
-    session_cookie_header, strict_cookie, user::cookie,
+    COOKIE_MAX_AGE_SECONDS, ClientAddress, REQUEST_BYTES_MAX, device, guard_cookie_header,
+    max_age_of, session_cookie, session_cookie_header, strict_cookie, user::cookie,
 };
 
 /// Path of the redirect URI.
@@ -130,6 +130,7 @@ async fn callback(
         Ok(session) => {
             let cookies = vec![
                 session_cookie_header(&session.cookie, max_age_of(kind)),
+                guard_cookie_header(&session.guard, max_age_of(kind)),
                 id_token_cookie(&session.id_token, max_age_of(kind)),
                 flow_cookie("", 0),
                 match kind {

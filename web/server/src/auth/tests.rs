@@ -106,6 +106,13 @@ pub(crate) async fn ask(site: &Router, line: &str, headers: &[(&str, &str)], bod
 pub(crate) const OWN_PAGE: (&str, &str) = ("x-mailrook", "1");
 const FORM: &str = r#"{"username":"u@a.test","password":"secret"}"#;
 
+/// The `Cookie` header that a browser makes of an answer.
+pub(crate) fn cookies(answer: &Answer) -> String {
+    let all = answer.headers.get_all("set-cookie").into_iter();
+    let pairs = all.map(|value| value.to_str().unwrap().split(';').next().unwrap());
+    pairs.collect::<Vec<_>>().join("; ")
+}
+
 /// Logs in, and returns the cookie.
 pub(crate) async fn log_in(site: &Router) -> String {
     let answer = ask(site, "POST /auth/login", &[OWN_PAGE], FORM).await;
@@ -267,22 +274,59 @@ async fn wrong_password_adds_no_credential() {
     assert_eq!(added.status, 200);
 }
 
+async fn status_with(site: &Router, line: &str, cookie: &str) -> u16 {
+    ask(site, line, &[OWN_PAGE, ("cookie", cookie)], "")
+        .await
+        .status
+}
+
+#[tokio::test]
+async fn session_without_its_guard_can_only_sign_out() {
+    let site = site().await;
+    let form = FORM.replace('}', r#","staySignedIn":true}"#);
+    let both = cookies(&ask(&site, "POST /auth/login", &[OWN_PAGE], &form).await);
+    let other = cookies(&ask(&site, "POST /auth/login", &[OWN_PAGE], &form).await);
+    let (session, _) = both.split_once("; ").unwrap();
+    let (_, other_guard) = other.split_once("; ").unwrap();
+    assert_eq!(status_with(&site, "GET /who", &both).await, 200);
+    let unmarked = session.replace(".Z", ".A");
+    assert_ne!(unmarked, session);
+    for edited in [
+        session.to_owned(),
+        unmarked,
+        format!("{session}; {other_guard}"),
+    ] {
+        for line in ["GET /who", "POST /auth/stay-signed-in"] {
+            assert_eq!(status_with(&site, line, &edited).await, 401, "{edited}");
+        }
+    }
+    assert_eq!(status_with(&site, "POST /auth/logout", session).await, 204);
+    assert_eq!(status_with(&site, "GET /who", &both).await, 401);
+    let unguarded = format!("{}; {other_guard}", log_in(&site).await);
+    assert_eq!(status_with(&site, "GET /who", &unguarded).await, 200);
+}
+
 #[tokio::test]
 async fn temporary_cookie_ends_with_the_browser_until_the_user_stays() {
     let site = site().await;
     let cookie_of = |answer: Answer| {
         assert_eq!(answer.status, 204, "{}", answer.body);
-        let cookie = answer.headers["set-cookie"].to_str().unwrap();
-        let (pair, attributes) = cookie.split_once("; ").unwrap();
-        (pair.to_owned(), attributes.contains("Max-Age"))
+        let all = answer.headers.get_all("set-cookie").into_iter();
+        let lasting = all
+            .filter(|value| value.to_str().unwrap().contains("Max-Age"))
+            .count();
+        (cookies(&answer), lasting)
     };
     let form = FORM.replace('}', r#","staySignedIn":false}"#);
     let (cookie, lasts) = cookie_of(ask(&site, "POST /auth/login", &[OWN_PAGE], &form).await);
-    assert!(!lasts);
+    assert_eq!(lasts, 0);
+    let (_, guard) = cookie.split_once("; ").unwrap();
     let page = [OWN_PAGE, ("cookie", &*cookie)];
     let form = r#"{"password":"secret","newPassword":"long enough"}"#;
     let (cookie, lasts) = cookie_of(ask(&site, "POST /auth/password", &page, form).await);
-    assert!(!lasts);
+    assert_eq!(lasts, 0);
+    assert_eq!(status_with(&site, "GET /who", &cookie).await, 401);
+    let cookie = format!("{cookie}; {guard}");
     let page = [OWN_PAGE, ("cookie", &*cookie)];
     assert_eq!(
         ask(&site, "POST /auth/activity", &page, "").await.status,
@@ -291,7 +335,7 @@ async fn temporary_cookie_ends_with_the_browser_until_the_user_stays() {
     let listed = ask(&site, "GET /auth/sessions", &page, "").await;
     assert!(listed.body.contains("Temporary"));
     let stayed = ask(&site, "POST /auth/stay-signed-in", &page, "").await;
-    assert_eq!(cookie_of(stayed), (cookie.clone(), true));
+    assert_eq!(cookie_of(stayed), (cookie.clone(), 2));
     let listed = ask(&site, "GET /auth/sessions", &page, "").await;
     assert!(listed.status == 200 && !listed.body.contains("Temporary"));
 }

@@ -7,13 +7,15 @@ use axum::{
     http::{HeaderMap, Method, header, request::Parts},
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
-use mailrook_auth::{BrowserLoginFailure, BrowserLogins, RequestUser};
+use mailrook_auth::{BrowserLoginFailure, BrowserLogins, RequestUser, is_guard_satisfied};
 
 use super::refusal::AuthRefusal;
 
 /// Name of the session cookie. Browsers accept a cookie with this prefix only over TLS, and only
 /// for this host.
 pub(super) const SESSION_COOKIE: &str = "__Host-mailrook";
+/// Name of the cookie that the page destroys at a sign-out, which works without the server.
+pub(super) const GUARD_COOKIE: &str = "__Host-mailrook-guard";
 /// CSRF protection header. Only the site's own pages can send it: other origins need a CORS
 /// preflight, which never allows it.
 const OWN_PAGE: &str = "x-mailrook";
@@ -67,7 +69,7 @@ where
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<SignedInUser, AuthRefusal> {
         let headers = &parts.headers;
         let Some(credentials) = credentials(headers) else {
-            if session_cookie(headers).is_some() {
+            if cookie(headers, SESSION_COOKIE).is_some() {
                 let user = SessionUser::from_request_parts(parts, state).await?;
                 return Ok(SignedInUser(user.0));
             }
@@ -115,9 +117,10 @@ fn credentials(headers: &HeaderMap) -> Option<Credentials<'_>> {
     Some(Credentials::Basic(user.to_owned(), password.to_owned()))
 }
 
-/// Value of the session's cookie.
+/// Value of the session's cookie, unless the request lacks the guard that it needs.
 pub(crate) fn session_cookie(headers: &HeaderMap) -> Option<&str> {
-    cookie(headers, SESSION_COOKIE)
+    let guard = cookie(headers, GUARD_COOKIE);
+    cookie(headers, SESSION_COOKIE).filter(|session| is_guard_satisfied(session, guard))
 }
 
 pub(super) fn cookie<'h>(headers: &'h HeaderMap, wanted: &str) -> Option<&'h str> {

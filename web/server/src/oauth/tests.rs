@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::*;
 use crate::{
     SignedInUser,
-    auth::tests::{Answer, OWN_PAGE, ask, log_in, logins},
+    auth::tests::{Answer, OWN_PAGE, ask, cookies, log_in, logins},
     auth_router,
     routes::tests::ExampleSite,
 };
@@ -44,13 +44,6 @@ async fn site(issuer: &TestIssuer) -> Router {
 
 fn location(answer: &Answer) -> &str {
     answer.headers["location"].to_str().unwrap()
-}
-
-/// The `Cookie` header that a browser makes of an answer.
-fn cookies(answer: &Answer) -> String {
-    let all = answer.headers.get_all("set-cookie").into_iter();
-    let pairs = all.map(|value| value.to_str().unwrap().split(';').next().unwrap());
-    pairs.collect::<Vec<_>>().join("; ")
 }
 
 /// Signs in, and returns the browser's cookies.

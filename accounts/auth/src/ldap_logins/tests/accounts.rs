@@ -168,7 +168,7 @@ async fn webmail_confirms_the_password_but_does_not_change_it() {
     };
     let cookie = web.log_in(form).await.unwrap();
     let user = web.user_of_cookie(&cookie).await.unwrap();
-    let changed = web.change_password(&user, "first", "long enough", "", None);
+    let changed = web.change_password(&user, "first", "long enough", "", None, None);
     assert!(matches!(
         changed.await,
         Err(AccountChangeError::Credential(
