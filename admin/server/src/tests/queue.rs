@@ -454,6 +454,9 @@ async fn removal_that_would_release_queued_mail_needs_a_hold_first() {
             json!({"command": "queue-change", "jobs": [format!("{id}.0")], "change": "hold"});
         server.ask(hold).await;
         let said = server.ask(removal.clone()).await;
-        assert_eq!(said["done"], true, "{said}");
+        match *removal == of_account {
+            true => assert_eq!(said["account"]["user"], from, "{said}"),
+            false => assert_eq!(said["done"], true, "{said}"),
+        }
     }
 }
