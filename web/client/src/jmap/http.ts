@@ -140,9 +140,14 @@ export async function untilAnswered<T>(ask: () => Promise<T | null>, stop?: Abor
   }
 }
 
-/** Retries a request until it gets a response, which may be an error. */
-export function fetchReply(url: string, init: RequestInit = {}, timing: Timing = {}): Promise<Response> {
-  return untilAnswered(() => attempt(url, init, timing), init.signal);
+/** Retries a request until it gets a response, which may be an error. After `stop`, no new attempt begins. */
+export function fetchReply(
+  url: string,
+  init: RequestInit = {},
+  timing: Timing = {},
+  stop = init.signal,
+): Promise<Response> {
+  return untilAnswered(() => attempt(url, init, timing), stop);
 }
 
 /** Retries a request until it gets a response; throws {@link SignedOut} or {@link RequestRefused}. */

@@ -17,6 +17,7 @@ export const en = {
   signOnUnverified: "The sign-in service has not verified your email address. Ask your administrator.",
   signOnNoAccount: "You have no active mail account here. Ask your administrator.",
   signOnOtherSubject: "Your sign-in is not linked to this mail account. Ask your administrator.",
+  signInUnanswered: "No answer from the server. You are not signed in. Try again later.",
   signOnUnavailable: "Single sign-on is not available right now. Try again later, or use your password.",
   signOut: "Sign out",
   staySignedIn: "Stay signed in",
@@ -414,7 +415,8 @@ export const en = {
   canceledWithoutDraft: "Sending cancelled. The message was deleted, so there is no draft.",
   deletedMessage: "(deleted message)",
   picturesMissing: "The marked images could not be copied and will not be sent. Add them with “Insert image”.",
-  stylesOmitted: "Background images or text from style sheets could not be copied. Check the message before sending.",
+  stylesOmitted:
+    "Background images, drawings or text from style sheets could not be copied. Check the message before sending.",
   picturesLinked: "Images from the web are sent as links. Recipients may not see them.",
   logoUnreadable: "{name} is not a supported image.",
   signatureTooLarge: "The signatures of all your addresses can be 64 kB in total. Remove a picture or some text.",

@@ -1,10 +1,11 @@
 /** Sign-in form. Its fields have the names that browsers and password managers expect. */
 
 import { useSignal } from "@preact/signals";
+import { useRef } from "preact/hooks";
 import icon from "../icon.svg";
-import { fetchReply } from "../jmap/http.ts";
+import { endRetries, fetchReply } from "../jmap/http.ts";
 import { settings } from "../mail/settings.ts";
-import { finishSignOut } from "../session/sign-out.ts";
+import { finishSignOut, signOut } from "../session/sign-out.ts";
 import type { Texts } from "../texts/en.ts";
 import { t } from "../texts/index.ts";
 import { takeFocus } from "./focus.ts";
@@ -12,17 +13,33 @@ import { startSignOn, useSignOnOffer } from "./single-sign-on.ts";
 
 type Refusal = { type: "credentials" | "codeRequired" | "wait" | "homeElsewhere"; retryAfter?: number };
 
-/** The server delays responses to wrong passwords. */
+/** The server delays responses to wrong passwords, and may wait 50 s for LDAP. */
 const ANSWER_TIMEOUT_MS = 60_000;
 
+/** Time for retries, which outlasts a failover. Later, the user may have left the computer. */
+const RETRY_MS_MAX = 20_000;
+
+/** Waits for the previous session's end. Returns a signal that aborts when the time for retries is over. */
+function beginSignIn(): Promise<AbortSignal> {
+  const timeout = new AbortController();
+  return new Promise((resolve, reject) => {
+    setTimeout(() => {
+      timeout.abort();
+      reject(timeout.signal.reason);
+    }, RETRY_MS_MAX);
+    finishSignOut().then(() => resolve(timeout.signal), reject);
+  });
+}
+
 async function signIn(form: FormData, staySignedIn: boolean): Promise<Refusal | null> {
-  await finishSignOut();
+  const stop = await beginSignIn();
   const headers = { "Content-Type": "application/json" };
   const body = JSON.stringify({ ...Object.fromEntries(form), staySignedIn });
   const response = await fetchReply(
     "/auth/login",
     { method: "POST", headers, body },
     { timeoutMs: ANSWER_TIMEOUT_MS, isSlow: true },
+    stop,
   );
   if (response.ok) return null;
   const refusal = await response.json().catch(() => null);
@@ -44,16 +61,37 @@ export function SignIn({ note, failure, onSignedIn }: Props) {
   const needsCode = useSignal(false);
   const stays = useSignal(settings.value.keepsMail || settings.value.hasWebPush);
   const isBusy = useSignal(false);
+  const password = useRef<HTMLInputElement>(null);
+  const opening = useRef<ReturnType<typeof setTimeout>>(undefined);
+
+  function giveUp() {
+    if (password.current) password.current.value = "";
+    needsCode.value = false;
+    message.value = t("signInUnanswered");
+  }
+
+  /** An outage can also begin just after the password was accepted. */
+  function signOutUnlessOpen() {
+    if (!password.current) return;
+    endRetries();
+    signOut("idle");
+    void finishSignOut();
+    giveUp();
+  }
 
   async function submit(event: SubmitEvent) {
     event.preventDefault();
     const form = new FormData(event.currentTarget as HTMLFormElement);
     const hadCode = needsCode.value;
+    clearTimeout(opening.current);
     isBusy.value = true;
     message.value = "";
     try {
       const refusal = await signIn(form, stays.value);
-      if (!refusal) return onSignedIn();
+      if (!refusal) {
+        opening.current = setTimeout(signOutUnlessOpen, RETRY_MS_MAX);
+        return onSignedIn();
+      }
       if (refusal.type === "codeRequired") {
         needsCode.value = true;
         message.value = hadCode ? t("wrongCode") : "";
@@ -61,7 +99,7 @@ export function SignIn({ note, failure, onSignedIn }: Props) {
       else if (refusal.type === "homeElsewhere") message.value = t("homeElsewhere");
       else message.value = t("wrongCredentials");
     } catch {
-      message.value = t("waiting");
+      giveUp();
     } finally {
       isBusy.value = false;
     }
@@ -79,7 +117,7 @@ export function SignIn({ note, failure, onSignedIn }: Props) {
         </label>
         <label>
           {t("password")}
-          <input name="password" type="password" autocomplete="current-password" required dir="ltr" />
+          <input name="password" type="password" autocomplete="current-password" required ref={password} dir="ltr" />
         </label>
         {needsCode.value && (
           <label>
@@ -107,7 +145,7 @@ export function SignIn({ note, failure, onSignedIn }: Props) {
             <button
               type="button"
               onClick={() =>
-                finishSignOut().then(() => startSignOn(stays.value ? offer.url : `${offer.url}?temporary`))
+                beginSignIn().then(() => startSignOn(stays.value ? offer.url : `${offer.url}?temporary`), giveUp)
               }
             >
               {t("signInWith", { name: offer.name })}
