@@ -348,7 +348,7 @@ export class Composition {
     this.change({});
     const saved = this.save().then(async () => {
       const draft = this.current;
-      const templateId = await saveTemplate(this.store, draft, this.sentText);
+      const templateId = await saveTemplate(this.store, draft, this.editorText);
       const isCurrent = draft === this.current && !this.hasLocalInput;
       if (draft.templateId) this.draft.value = { ...this.current, templateId };
       return isCurrent;

@@ -168,7 +168,11 @@ export function replyTo(email: Email, toAll: boolean, identities: Identity[], is
     ...draft,
     to: withoutDuplicates(to),
     cc: toAll ? withoutDuplicates(withoutOwn, to) : [],
-    subject: prefixedSubject("Re", email.subject),
+    // Shows that this goes to the recipients of the user's forward, not to the original's author.
+    subject: prefixedSubject(
+      isOwn && /^(re: )?(fwd?|wg):/i.test(email.subject ?? "") ? "Re: Fwd" : "Re",
+      email.subject,
+    ),
     pendingQuote: "reply",
     inReplyTo: email.messageId,
     references: [...(email.references ?? []), ...(email.messageId ?? [])],

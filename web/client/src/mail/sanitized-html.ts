@@ -171,6 +171,9 @@ export interface SanitizeOptions {
 export function sanitizeHtml(html: string, options: SanitizeOptions = {}): SanitizedHtml {
   const { embedded = new Map(), view = window } = options;
   const body = purifiedBody(createPurifier(view), html);
+  // The message's `<html>` is not shown.
+  const direction = body.parentElement?.style.direction || body.parentElement?.dir;
+  if (direction) body.dir ||= direction;
   const remoteImages: RemoteImages = new Map();
   const hasOwnColours = COLOURS.test(body.outerHTML) || body.querySelector("font[color]") !== null;
   prepareImages(body, embedded, remoteImages);

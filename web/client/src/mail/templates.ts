@@ -17,10 +17,18 @@ async function templatesId(store: MailStore): Promise<Id> {
   return createdId(await store.outbox.send((batch) => batch.call("Mailbox/set", { create })), "Mailbox/set", key);
 }
 
+/** Leaves out what belongs to one correspondent: a reply's recipients, and the pictures of the folded quotation. */
+function asTemplate(draft: Draft, own: SentText): Draft {
+  const shows = (text: SentText | undefined, cid: string | null) => text?.pictures.some((shown) => shown.cid === cid);
+  const attachments = draft.attachments.filter(({ cid }) => shows(own, cid) || !shows(draft.quote?.sent, cid));
+  const isReply = draft.inReplyTo || draft.origin?.keyword === "$answered";
+  return { ...draft, ...UNTHREADED, attachments, ...(isReply && { to: [], cc: [] }) };
+}
+
 /** Returns the new template's id. The one that was edited is deleted only after that exists. */
 export async function saveTemplate(store: MailStore, draft: Draft, text: SentText): Promise<Id> {
   const key = newId();
-  const email = { ...emailOf({ ...draft, ...UNTHREADED }, text, await templatesId(store)), keywords: { $seen: true } };
+  const email = { ...emailOf(asTemplate(draft, text), text, await templatesId(store)), keywords: { $seen: true } };
   const responses = await store.outbox.send((batch) => batch.call("Email/set", { create: { [key]: email } }), 0, key);
   const id = createdId(responses, "Email/set", key);
   const [edited] = await store.readPlaces(draft.templateId ? [draft.templateId] : []);

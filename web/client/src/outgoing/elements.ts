@@ -1,4 +1,5 @@
 /** Reduces HTML to the elements that the editor keeps. Squire unwraps the others, which joins lines and drops styles. */
+import { isHidden } from "../mail/sanitized-html.ts";
 
 export const BLOCKS = "div,p,h1,h2,h3,h4,h5,h6,pre,address,blockquote,figure,ol,ul,li,dl,dt,dd,table,caption,td,th";
 
@@ -43,6 +44,12 @@ export function wrapBody(body: HTMLElement): void {
   if (wrapper.style.length === 0 && !(body.closest("[dir]") && [...body.childNodes].some(isLoose))) return;
   moveChildren(body, wrapper);
   body.append(wrapper);
+}
+
+/** Keeps the state of a check box or a radio button as text, because the sanitizer removes the element. */
+export function writeCheckMark(node: Node): void {
+  const isBox = node instanceof HTMLInputElement && /checkbox|radio/.test(node.type);
+  if (isBox && !isHidden(node)) node.after(node.checked ? "☑ " : "☐ ");
 }
 
 export function simplifyElements(body: HTMLElement): void {

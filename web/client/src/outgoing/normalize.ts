@@ -9,7 +9,7 @@ import { createPurifier, type EmbeddedImages, FORBIDDEN_TAGS, purifiedBody } fro
 import { type ClipboardPictures, withVmlPictures } from "./clipboard-pictures.ts";
 import { removeDarkTheme, restoreContrast } from "./colours.ts";
 import { resolveDirections } from "./direction.ts";
-import { simplifyElements, wrapBody } from "./elements.ts";
+import { simplifyElements, wrapBody, writeCheckMark } from "./elements.ts";
 import { emptyIfHidden, removeHiddenElements, removeHiddenText, removeOfficeComments } from "./hidden.ts";
 import { keepOnPage } from "./indents.ts";
 import { normalizeLists } from "./lists.ts";
@@ -23,7 +23,7 @@ export interface HtmlSource {
   embedded?: EmbeddedImages;
   /** Set for a paste or a drop. */
   clipboard?: ClipboardPictures;
-  /** Called if a background picture, generated text or part of a style sheet is left out. */
+  /** Called if a drawing, a background picture, generated text or part of a style sheet is left out. */
   onOmission?: () => void;
 }
 
@@ -36,7 +36,10 @@ export function normalizeHtml(html: string, source: HtmlSource = {}): HTMLElemen
   });
   // A stored message is quoted as the reading pane shows it, which is after sanitizing.
   purifier.addHook("uponSanitizeElement", (node, { tagName, allowedTags }) => {
-    if (source.clipboard && (!allowedTags[tagName] || FORBIDDEN_TAGS.includes(tagName))) emptyIfHidden(node);
+    if (!source.clipboard || (allowedTags[tagName] && !FORBIDDEN_TAGS.includes(tagName))) return;
+    if (node instanceof SVGSVGElement && !node.closest("[aria-hidden=true]")) source.onOmission?.();
+    writeCheckMark(node);
+    emptyIfHidden(node);
   });
   const body = purifiedBody(purifier, source.clipboard ? withVmlPictures(html) : html);
   if (source.clipboard) removeOfficeComments(body);

@@ -7,7 +7,8 @@ import { folderRows } from "./folders.tsx";
 /** A folder's path with translated names. */
 export function folderLabel(mailbox: Mailbox, mailboxes: Mailbox[]): string {
   const parent = mailboxes.find(({ id }) => id === mailbox.parentId);
-  return parent ? `${folderLabel(parent, mailboxes)} / ${mailboxName(mailbox)}` : mailboxName(mailbox);
+  const name = mailboxName(mailbox, mailboxes);
+  return parent ? `${folderLabel(parent, mailboxes)} / ${name}` : name;
 }
 
 interface FolderSelectProps {

@@ -3,6 +3,7 @@ import { useComputed, useSignal } from "@preact/signals";
 import { Fragment } from "preact";
 import type { Id, Mailbox, MailboxRole } from "../jmap/types.ts";
 import { mailboxName } from "../mail/mailbox-name.ts";
+import { isTemplates } from "../mail/special-folders.ts";
 import type { MailStore } from "../mail/store.ts";
 import { hashOf, STARRED, START } from "../route.ts";
 import { formatCount, t } from "../texts/index.ts";
@@ -11,17 +12,19 @@ import { Icon, type IconName } from "./icons.tsx";
 import { lazyChunk, requireLazyChunk } from "./lazy-loader.ts";
 import { drop, mayDrop } from "./row-drag.ts";
 
-const ROLE_ORDER: (MailboxRole | null)[] = [
+const ROLE_ORDER: (MailboxRole | "templates" | null)[] = [
   "inbox",
   "flagged",
   "important",
   "drafts",
+  "templates",
   "scheduled",
   "sent",
   "archive",
   "all",
   "junk",
   "trash",
+  null,
 ];
 
 /** With more shared accounts than this, they start collapsed. */
@@ -29,11 +32,13 @@ const EXPANDED_ACCOUNTS_MAX = 3;
 
 /** The name of a folder that mail is moved to, with its account if that is not `shown`. */
 export function destinationName(store: MailStore, mailbox: Mailbox, shown: MailStore): string {
-  return store === shown ? mailboxName(mailbox) : `${mailboxName(mailbox)} (${store.connection.accountName})`;
+  const name = mailboxName(mailbox, store.mailboxes.peek());
+  return store === shown ? name : `${name} (${store.connection.accountName})`;
 }
 
-export function mailboxIcon({ role }: Mailbox): IconName {
-  return role === "scheduled" ? "clock" : (role ?? "folder");
+export function mailboxIcon(mailbox: Mailbox): IconName {
+  if (isTemplates(mailbox)) return "document";
+  return mailbox.role === "scheduled" ? "clock" : (mailbox.role ?? "folder");
 }
 
 export interface FolderRow {
@@ -43,7 +48,7 @@ export interface FolderRow {
 
 /** Folders in display order: those with a role first, then the rest by name, with parents before their children. */
 export function folderRows(mailboxes: Mailbox[]): FolderRow[] {
-  const rank = ({ role }: Mailbox) => (role === null ? ROLE_ORDER.length : ROLE_ORDER.indexOf(role));
+  const rank = (mailbox: Mailbox) => ROLE_ORDER.indexOf(isTemplates(mailbox) ? "templates" : mailbox.role);
   const ids = new Set(mailboxes.map((mailbox) => mailbox.id));
   const within = new Map<Id | null, Mailbox[]>();
   for (const mailbox of mailboxes) {
@@ -113,7 +118,7 @@ function FolderLink({ store, mailbox, depth, onPick }: FolderRow & AccountProps)
     >
       <Icon name={mailboxIcon(mailbox)} />
       <span class="folder-name" dir="auto">
-        {mailboxName(mailbox)}
+        {mailboxName(mailbox, store.mailboxes.value)}
       </span>
       {Object.keys(store.grants.value.get(mailbox.id) ?? {}).length > 0 && (
         <span class="shared-mark" role="img" aria-label={t("sharedFolder")} title={t("sharedFolder")}>

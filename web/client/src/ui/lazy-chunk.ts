@@ -22,7 +22,7 @@ export { createFolder, deleteFolder, moveFolder, renameFolder } from "./folder-c
 export { LabelDialog, SidebarLabels } from "./labels.tsx";
 export { QuestionDialog } from "./question-dialog.tsx";
 export { RuleEditor } from "./rule-editor.tsx";
-export { cancelMoved, offerToCancel, ScheduledLine } from "./scheduled.tsx";
+export { cancelMoved, offerToCancel, ScheduledLine, sendTimes } from "./scheduled.tsx";
 export { SettingsView } from "./settings-view.tsx";
 export { ShareDialog } from "./share-dialog.tsx";
 export { SortMenu } from "./sort-menu.tsx";

@@ -147,8 +147,9 @@ export function ListPane({ onMenu }: { onMenu: () => void }) {
   const app = useApp();
   const { search } = app.route.value;
   const mailbox = app.mailbox.value;
-  const searchTitle = search === STARRED ? t("flagged") : t("searchResults", { query: search });
-  const title = search ? searchTitle : mailbox ? mailboxName(mailbox) : "";
+  const label = /^label:"([^"]+)"$/.exec(search)?.[1];
+  const searchTitle = search === STARRED ? t("flagged") : (label ?? t("searchResults", { query: search }));
+  const title = search ? searchTitle : mailbox ? mailboxName(mailbox, app.shown.mailboxes.value) : "";
   // A background tab shows only the first few characters of the title.
   const unread = app.store.mailboxByRole("inbox")?.unreadEmails;
   // Titles go into the browser's history, so they name no search and none of the user's own folders.

@@ -7,7 +7,7 @@ import { mailboxName } from "../mail/mailbox-name.ts";
 import type { SortOrder } from "../mail/sort-order.ts";
 import type { MailStore } from "../mail/store.ts";
 import { hashOf, START } from "../route.ts";
-import { formatSize, shortDate, t } from "../texts/index.ts";
+import { formatSize, mediumDate, shortDate, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { continueDraft } from "./drafts.ts";
 import { Icon, IconButton } from "./icons.tsx";
@@ -57,7 +57,7 @@ interface RowProps {
 function places(store: MailStore, email: EmailSummary): string {
   const mailboxes = Object.keys(email.mailboxIds).flatMap((id) => store.mailbox(id) ?? []);
   const owner = store.isShared ? `${store.connection.accountName.split("@")[0]} · ` : "";
-  return owner + mailboxes.map(mailboxName).join(", ");
+  return owner + mailboxes.map((mailbox) => mailboxName(mailbox, store.mailboxes.peek())).join(", ");
 }
 
 /** The other party: the latest sender who is not the user, or else the first recipient. */
@@ -93,6 +93,8 @@ export const MessageRow = memo((props: RowProps) => {
   const subject = email.subject?.trim() || t("noSubject");
   // The sender by whom a conversation is sorted comes first.
   const named = props.order === "from" ? [email, ...conversation] : conversation;
+  const mayWait = props.isOutgoing && !store.isShared;
+  const sendAt = mayWait ? lazyChunk.value?.sendTimes.value.get(email.id) : undefined;
   const state = `${isUnread ? "unread" : ""} ${isOpen ? "open" : ""} ${isSelected ? "selected" : ""}`;
   return (
     <li
@@ -156,7 +158,7 @@ export const MessageRow = memo((props: RowProps) => {
           {email.keywords.$answered && <Mark icon="reply" label={t("wasAnswered")} />}
           {email.keywords.$forwarded && <Mark icon="forward" label={t("wasForwarded")} />}
           {email.hasAttachment && <Mark icon="clip" label={t("hasAttachment")} />}
-          <time dateTime={email.receivedAt}>{shortDate(email.receivedAt)}</time>
+          <time dateTime={sendAt ?? email.receivedAt}>{sendAt ? mediumDate(sendAt) : shortDate(email.receivedAt)}</time>
         </span>
         <span class="row-subject" dir="auto">
           {labelsOf(emails).map((keyword) => (

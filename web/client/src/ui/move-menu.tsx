@@ -30,7 +30,9 @@ export function MoveMenu() {
         name: destinationName(store, mailbox, shown),
       })),
     )
-    .filter(({ mailbox, name }) => (text.includes("@") ? name : mailboxName(mailbox)).toLowerCase().includes(text))
+    .filter(({ store, mailbox, name }) =>
+      (text.includes("@") ? name : mailboxName(mailbox, store.mailboxes.value)).toLowerCase().includes(text),
+    )
     .filter(({ store, mailbox }) => commands.accepts(store, mailbox, emails()));
 
   function close() {
@@ -91,7 +93,7 @@ export function MoveMenu() {
             onClick={() => pick(row)}
           >
             <Icon name={mailboxIcon(mailbox)} />
-            <span dir="auto">{mailboxName(mailbox)}</span>
+            <span dir="auto">{mailboxName(mailbox, store.mailboxes.value)}</span>
             {store !== shown && <small class="muted option-account">{store.connection.accountName}</small>}
           </div>
         ))}

@@ -2,7 +2,7 @@
 import { signal, useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import type { App } from "../app.ts";
-import type { Email, EmailSummary } from "../jmap/types.ts";
+import type { Email, EmailSummary, Id } from "../jmap/types.ts";
 import { cancelInPlace, cancelScheduled, delayMsMax, loadScheduled, type ScheduledMessage } from "../mail/scheduled.ts";
 import { removeTeamCopy, unmarkOriginal } from "../mail/sent-mail.ts";
 import { formatCount, mediumDate, t } from "../texts/index.ts";
@@ -20,6 +20,9 @@ const LEAVING_MS_MAX = 300_000;
 /** Incremented to reload all views of scheduled mail. */
 const revision = signal(0);
 
+/** Times of sending by email, as last loaded. */
+export const sendTimes = signal(new Map<Id, string>());
+
 /** Null until loaded. */
 function useScheduled(): ScheduledMessage[] | null {
   const { connection, store } = useApp();
@@ -35,6 +38,7 @@ function useScheduled(): ScheduledMessage[] | null {
       (list) => {
         if (!isCurrent) return;
         messages.value = list;
+        sendTimes.value = new Map(list.map(({ emailId, sendAt }) => [emailId, sendAt]));
         if (!list[0]) return;
         const wait = Math.min(Math.max(Date.parse(list[0].sendAt) - Date.now(), RELOAD_MS_MIN), RELOAD_MS_MAX);
         timer = setTimeout(() => (revision.value += 1), wait);

@@ -253,6 +253,51 @@ test("comments hide neither a paragraph nor a style sheet, and a wide image keep
   assert.deepEqual(shown, { paragraphs: [["Hi, Ann <ann@example.org> asks", "0px"]], ratios: ["1.5"] });
 });
 
+test("the direction of a message's root element applies to its text", async () => {
+  for (const [index, attribute] of ["dir=rtl", "style=direction:rtl"].entries()) {
+    await open(`Root ${index}`, `<html ${attribute}><body><p>iPhone ${index} החדש הגיע</p>`);
+    const line = page.frameLocator("iframe").getByText(`iPhone ${index}`);
+    assert.equal(await line.evaluate((line) => getComputedStyle(line).direction), "rtl");
+  }
+});
+
+test("a template from a reply has neither its recipient nor its folded quotation", async () => {
+  await open("Delivery 4711", `<p>Private</p><img src="data:image/png;base64,${Buffer.from(DOT).toString("base64")}">`);
+  await answer("Reply");
+  await page.keyboard.type("Thanks");
+  await page.getByRole("button", { name: "Save as template" }).click();
+  await page.getByText("Saved to Templates").waitFor();
+  const folder = server.jmap.mailboxes.find(({ name }) => name === "Templates") as Mailbox;
+  const template = [...server.jmap.emails.values()].find(({ mailboxIds }) => folder.id in mailboxIds) as Email;
+  assert.match(JSON.stringify(template.bodyValues), /^(?!.*Private).*Thanks/);
+  assert.deepEqual([template.to, template.attachments], [null, []]);
+});
+
+test("the side bar tells namesakes apart, and keeps each name beside its icon", async () => {
+  const { mailboxes } = server.jmap;
+  for (const [index, name] of ["Vorlagen", "Templates", "שלום"].entries()) {
+    mailboxes.push({ ...(mailboxes[0] as Mailbox), id: `own${index}`, name, role: null });
+  }
+  await page.addInitScript(() => Object.defineProperty(navigator, "languages", { value: ["de"] }));
+  await page.reload();
+  const names = page.locator(".folder-name");
+  for (const name of ["Entwürfe", "שלום"]) await names.getByText(name).waitFor();
+  assert.match((await names.allTextContents()).join(), /Entwürfe,Templates,.*Vorlagen/);
+  assert.equal(await names.getByText("שלום").evaluate((name) => getComputedStyle(name).textAlign), "left");
+});
+
+test("a pasted checklist keeps its marks, and a lost drawing is reported", async () => {
+  await page.keyboard.press("c");
+  await page.locator(".editor").evaluate((editor) => {
+    const clipboardData = new DataTransfer();
+    const list = "<ul><li><input type=checkbox checked>done<li><input type=checkbox>open<input type=radio hidden></ul>";
+    clipboardData.setData("text/html", `${list}<svg><circle r="9"/></svg>`);
+    editor.dispatchEvent(new ClipboardEvent("paste", { clipboardData, bubbles: true }));
+  });
+  assert.deepEqual(await page.locator(".editor li").allTextContents(), ["☑ done", "☐ open"]);
+  await page.getByText("could not be copied").waitFor();
+});
+
 test("a table pasted from Excel keeps its borders, fills and bold text", async () => {
   const html = `<html><head><style><!--.xl65 {font-weight:700; border:1px solid red; background:yellow; position:fixed}
     td {font-weight:400; border:none; mso-pattern:auto} --></style></head><body><table><!--StartFragment--><tr>

@@ -151,6 +151,7 @@ test("labels of mail that is not loaded come and go in the side bar and the menu
   await button("Cancel").click();
   await link("büro").click();
   await expectRow(1, "Lease");
+  await page.getByRole("heading", { name: "büro", exact: true }).waitFor();
   await link("tax").click();
   await expectRow(1, "Receipt");
   await cluster.call(anna, "Email/set", { update: { [id]: { keywords: {} } } });

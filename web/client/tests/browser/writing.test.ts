@@ -162,6 +162,7 @@ test("a scheduled message is found after a reload, and canceled into a draft", a
   assert.equal(Date.parse(sentAt ?? ""), Date.parse([...server.jmap.submissions.values()][0]?.sendAt ?? ""));
   await page.reload();
   await page.getByRole("link", { name: "Scheduled" }).click();
+  await page.locator(".row time", { hasText: /\d{4}.* 0?8:00/ }).waitFor();
   await button("Show").click();
   await expectAccessible(page, "dialog");
   await button("Cancel sending").click();

@@ -53,8 +53,8 @@ export class JmapServer {
   isFull = false;
   /** False below feature level 15. */
   hasScheduledRole = true;
-  private readonly mailboxes: Omit<Mailbox, "totalEmails" | "unreadEmails" | "totalThreads" | "unreadThreads">[] = [];
-  private readonly emails = new Map<Id, Email>();
+  readonly mailboxes: Omit<Mailbox, "totalEmails" | "unreadEmails" | "totalThreads" | "unreadThreads">[] = [];
+  readonly emails = new Map<Id, Email>();
   identities: Identity[] = [
     {
       id: "i1",

@@ -43,6 +43,12 @@ test("a reply to one's own message ignores its Reply-To, unless it came from a w
   assert.deepEqual([recipients(ben, true), recipients(ben, false), recipients([ANNA], false)], [ben, ben, desk]);
 });
 
+test("a reply to one's own forward keeps Fwd in its subject", () => {
+  const subject = (from: EmailAddress) =>
+    replyTo(received({ from: [from], subject: "Fwd: Plan" }), false, [ANNA]).subject;
+  assert.deepEqual([subject(ANNA), subject(WORK)], ["Re: Fwd: Plan", "Re: Plan"]);
+});
+
 test("a reply to a colleague goes to the colleague, even if the user may send as them", () => {
   const email = received({ from: [WORK], to: [person("staff@example.org")] });
   const recipient = (isInSent: boolean) => replyTo(email, false, [ANNA, WORK], isInSent).to[0]?.email;
