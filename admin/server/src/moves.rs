@@ -265,15 +265,18 @@ impl RequestHandler {
         Ok(DONE)
     }
 
-    pub(super) async fn cancel_moves(&self, ids: Vec<u64>) -> AdminResult {
+    async fn cancel_moves(&self, ids: Vec<u64>) -> AdminResult {
         self.require_moves().await?;
         for id in ids {
-            let cause = "it was cancelled".to_owned();
-            let call = meta_command::abandon_move(id, cause);
-            let cancelled = self.directory.write(call).await??;
-            self.undo_pin(&cancelled).await?;
+            self.cancel_move(id).await?;
         }
         Ok(DONE)
+    }
+
+    pub(super) async fn cancel_move(&self, id: u64) -> Result<(), AdminError> {
+        let call = meta_command::abandon_move(id, "it was cancelled".to_owned());
+        let cancelled = self.directory.write(call).await??;
+        self.undo_pin(&cancelled).await
     }
 
     pub(super) async fn set_move_rate(&self, bytes_per_second: Option<u64>) -> AdminResult {

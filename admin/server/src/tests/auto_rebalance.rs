@@ -250,7 +250,7 @@ async fn cancelled_move_removes_only_its_own_pin() {
             .await
             .unwrap();
         let id = moves(&admin).await.pop().unwrap().id;
-        admin.cancel_moves(vec![id]).await.unwrap();
+        admin.cancel_move(id).await.unwrap();
         let pin = admin.directory.setting(&name).await.unwrap();
         assert_eq!(pin.is_some(), was_pinned);
     }
