@@ -127,7 +127,7 @@ mod tests {
         assert!(
             found().await[0]
                 .found
-                .contains("_imaps._tcp.example.test is")
+                .contains("incorrect: _imaps._tcp.example.test.")
         );
         test.dns.add("_imaps._tcp.example.test", srv(993));
         assert_eq!(found().await[0].severity, Severity::Good);

@@ -281,10 +281,9 @@ async fn webmail_rule_follows_its_folder_but_no_successor() {
             rig.create(A, "Bills").await;
         }
         rig.deliver(&rig.node(), &mail(1)).await;
-        let destination = if is_bound { "Paid" } else { "INBOX" };
-        assert_eq!(rig.count(A, destination).await, 1);
+        assert_eq!(rig.count(A, "Paid").await, u64::from(is_bound));
         if !is_bound {
-            assert_eq!(rig.count(A, "Paid").await, 0);
+            assert_eq!(rig.count(A, "INBOX").await, 2, "kept, with a notice");
             let successor = MailboxRef::Id(rig.create(A, "Bills").await);
             let share = account_operation::set_acl(
                 successor,
