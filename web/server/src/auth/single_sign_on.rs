@@ -29,7 +29,8 @@ use serde_json::json;
 
 use super::{
     COOKIE_MAX_AGE_SECONDS, ClientAddress, REQUEST_BYTES_MAX, device, guard_cookie_header,
-    max_age_of, session_cookie, session_cookie_header, strict_cookie, user::cookie,
+    max_age_of, session_cookie, session_cookie_header, strict_cookie,
+    user::{SESSION_COOKIE, cookie},
 };
 
 /// Path of the redirect URI.
@@ -89,7 +90,10 @@ async fn start(State(sign_on): SignOn, RawQuery(query): RawQuery, headers: Heade
     let query = query.unwrap_or_default();
     let has = |wanted: &str| query.split('&').any(|name| name == wanted);
     let suffix = if has("temporary") { TEMPORARY_FLOW } else { "" };
+    // A sign-out in an outage has only destroyed the guard.
+    let lacks_guard = session_cookie(&headers) != cookie(&headers, SESSION_COOKIE);
     let reauthenticate = has("confirm")
+        || lacks_guard
         || cookie(&headers, SIGNED_OUT_COOKIE).is_some_and(|value| !value.is_empty());
     let (flow, url) = match sign_on.service.start(reauthenticate).await {
         Ok(started) => started,

@@ -126,6 +126,8 @@ async fn oidc_asks_for_credentials_from_a_sign_out_until_the_next_sign_in() {
     let signed_in = sign_on(&site, &issuer, &key).await;
     assert!(signed_in.ends_with("__Host-mailrook-signed-out="));
     assert!(!prompts(&signed_in).await);
+    let (without_guard, _) = signed_in.split_once("; ").unwrap();
+    assert!(prompts(without_guard).await);
     // The second sign-out is that of a session that has already ended.
     for _ in 0..2 {
         let page = [OWN_PAGE, ("cookie", &*signed_in)];
