@@ -32,7 +32,7 @@ interface Targets {
 }
 
 export class Commands {
-  private readonly burst: UndoBurst;
+  readonly burst: UndoBurst;
 
   constructor(private readonly app: App) {
     this.burst = new UndoBurst(app);

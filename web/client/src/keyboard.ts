@@ -131,4 +131,6 @@ export function listenForKeys(app: App, signal: AbortSignal): void {
     event.preventDefault();
   };
   document.addEventListener("keydown", follow, { signal });
+  // A click is deliberate, unlike a stray word.
+  document.addEventListener("pointerdown", () => app.commands.burst.end(), { signal, capture: true });
 }

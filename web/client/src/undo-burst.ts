@@ -14,6 +14,11 @@ export class UndoBurst {
 
   constructor(private readonly app: App) {}
 
+  /** Gives the next command its own Undo. */
+  end(): void {
+    this.steps = [];
+  }
+
   /** Shows a command's notice. An undo that `expires` must work for `BURST_MS` longer than a notice is shown. */
   offer(text: string, undo: () => void, expires = false): void {
     const { app } = this;

@@ -118,6 +118,16 @@ test("Undo restores a whole burst of shortcuts, but not an earlier command", asy
   await expectSoon(() => topRows(4), SUBJECTS.slice(1));
 });
 
+test("a click ends a burst", async () => {
+  await openLatest("en-GB");
+  await page.clock.setFixedTime(Date.now());
+  await press({ key: "e" });
+  await heading("Four").click();
+  await press({ key: "e" }, { key: "z" });
+  await page.getByText("Undone").waitFor();
+  assert.deepEqual(await topRows(4), SUBJECTS.slice(1));
+});
+
 test("shortcuts work in French and Russian layouts, and can be turned off", async () => {
   await openLatest("en-GB");
   await press({ key: "#", code: "Digit3", ctrlKey: true, altKey: true, modifierAltGraph: true });
