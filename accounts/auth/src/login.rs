@@ -406,19 +406,12 @@ impl LoginDriver {
                 SaslStep::Check(check) if self.is_for_backend(&check, logins) => {
                     return Box::pin(self.forward_password(check, logins)).await;
                 }
-                SaslStep::Check(check) if self.scope == CredentialScope::Smtp => {
-                    match Box::pin(self.check_for_submission(check, logins, directory)).await {
+                SaslStep::Check(check) => {
+                    match Box::pin(self.verify_password(check, logins, directory)).await {
                         Ok(verdict) => self.exchange.provide_password_verdict(verdict),
                         Err(failure) => return LoginStep::Failed(failure),
                     }
                 }
-                SaslStep::Check(check) => match self.check_caches(&check, logins) {
-                    Some(verdict) => self.exchange.provide_password_verdict(verdict),
-                    None => match Box::pin(self.check_password(check, logins, directory)).await {
-                        Ok(verdict) => self.exchange.provide_password_verdict(verdict),
-                        Err(failure) => return LoginStep::Failed(failure),
-                    },
-                },
                 SaslStep::Done(success) => {
                     let step = self.complete(success.credential, logins);
                     let step = Box::pin(self.authorize(step, logins, directory)).await;
@@ -501,7 +494,7 @@ impl LoginDriver {
         check: PasswordCheck,
         logins: &LoginServices,
     ) -> LoginStep {
-        let secret = check.fingerprint(&logins.cache);
+        let secret = check.password().fingerprint(&logins.cache);
         self.update_attempt(|attempt| attempt.with_secret(secret));
         self.wait_for_throttle(logins).await;
         // The exchange still refuses another user's authorization identity.
@@ -604,18 +597,20 @@ impl LoginDriver {
         self.attempt.map(|attempt| attempt.address)
     }
 
-    /// Checks a password, and refuses an inherited one that its back end no longer accepts.
-    async fn check_for_submission(
+    /// Checks a password. Submission refuses an inherited one that its back end no longer accepts.
+    async fn verify_password(
         &mut self,
         check: PasswordCheck,
         logins: &LoginServices,
         directory: &dyn AccountDirectory,
     ) -> Result<PasswordVerdict, LoginFailure> {
-        let password = check.password().clone();
-        let secret = check.fingerprint(&logins.cache);
+        let password = (self.scope == CredentialScope::Smtp).then(|| check.password().clone());
         let verdict = match self.check_caches(&check, logins) {
             Some(verdict) => verdict,
             None => Box::pin(self.check_password(check, logins, directory)).await?,
+        };
+        let Some(password) = password else {
+            return Ok(verdict);
         };
         let inherited = InheritedLogin {
             password: &password,
@@ -629,6 +624,7 @@ impl LoginDriver {
             && inherited.is_revoked(&account.record).await?
         {
             self.has_plaintext = true;
+            let secret = password.fingerprint(&logins.cache);
             self.update_attempt(|attempt| attempt.with_secret(secret));
             return Ok(PasswordVerdict::WRONG);
         }
@@ -642,7 +638,7 @@ impl LoginDriver {
         logins: &LoginServices,
         directory: &dyn AccountDirectory,
     ) -> Result<PasswordVerdict, LoginFailure> {
-        let secret = check.fingerprint(&logins.cache);
+        let secret = check.password().fingerprint(&logins.cache);
         self.update_attempt(|attempt| attempt.with_secret(secret));
         self.wait_for_throttle(logins).await;
         self.has_plaintext = true;

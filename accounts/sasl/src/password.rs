@@ -99,6 +99,11 @@ impl Password {
         Argon2Hash::fake(salt).compute(&self.sent)
     }
 
+    /// Digest of the password, see [`PasswordCache::fingerprint`].
+    pub fn fingerprint(&self, cache: &PasswordCache) -> [u8; 16] {
+        cache.fingerprint(self.as_bytes())
+    }
+
     /// Wraps a password of ASCII letters and digits, which needs no SASLprep.
     pub(crate) fn from_ascii(text: &str) -> Password {
         let sent = Zeroizing::new(text.as_bytes().to_vec());
@@ -131,11 +136,6 @@ impl PasswordCheck {
     /// The password to be checked.
     pub fn password(&self) -> &Password {
         &self.password
-    }
-
-    /// Digest of the password, see [`PasswordCache::fingerprint`].
-    pub fn fingerprint(&self, cache: &PasswordCache) -> [u8; 16] {
-        cache.fingerprint(self.password.as_bytes())
     }
 
     /// Fast path: checks the app passwords and the cache, within microseconds. Never rejects a
