@@ -248,19 +248,36 @@ fn with_cookie(value: &str, guard: Option<&str>, max_age: Option<u32>) -> Respon
 
 /// Builds the guard cookie, which the page must be able to remove.
 fn guard_cookie_header(value: &str, max_age: Option<u32>) -> String {
-    strict_cookie(GUARD_COOKIE, value, "/", max_age).replace(" HttpOnly;", "")
+    strict_cookie(GUARD_COOKIE, value, "/", max_age, HttpOnly::No)
 }
 
 /// Builds the session cookie. With the `__Host-` prefix and no domain, no other host can set or
 /// read it.
 fn session_cookie_header(value: &str, max_age: Option<u32>) -> String {
-    strict_cookie(SESSION_COOKIE, value, "/", max_age)
+    strict_cookie(SESSION_COOKIE, value, "/", max_age, HttpOnly::Yes)
+}
+
+/// Attribute that hides a cookie from scripts (RFC 6265 §4.1.2.6).
+#[derive(Clone, Copy)]
+enum HttpOnly {
+    Yes,
+    No,
 }
 
 /// Builds a cookie. Without `max_age`, it ends with the browser (RFC 6265 §4.1.2.2).
-fn strict_cookie(name: &str, value: &str, path: &str, max_age: Option<u32>) -> String {
+fn strict_cookie(
+    name: &str,
+    value: &str,
+    path: &str,
+    max_age: Option<u32>,
+    http_only: HttpOnly,
+) -> String {
+    let http_only = match http_only {
+        HttpOnly::Yes => " HttpOnly;",
+        HttpOnly::No => "",
+    };
     let max_age = max_age.map_or_else(String::new, |seconds| format!(" Max-Age={seconds};"));
-    format!("{name}={value}; Path={path};{max_age} Secure; HttpOnly; SameSite=Strict")
+    format!("{name}={value}; Path={path};{max_age} Secure;{http_only} SameSite=Strict")
 }
 
 fn max_age_of(kind: SessionKind) -> Option<u32> {

@@ -28,8 +28,8 @@ use mailrook_oauth::{AuthorizationResponse, FlowSecret};
 use serde_json::json;
 
 use super::{
-    COOKIE_MAX_AGE_SECONDS, ClientAddress, REQUEST_BYTES_MAX, device, guard_cookie_header,
-    max_age_of, session_cookie, session_cookie_header, strict_cookie,
+    COOKIE_MAX_AGE_SECONDS, ClientAddress, HttpOnly, REQUEST_BYTES_MAX, device,
+    guard_cookie_header, max_age_of, session_cookie, session_cookie_header, strict_cookie,
     user::{SESSION_COOKIE, cookie},
 };
 
@@ -213,5 +213,11 @@ fn id_token_cookie(token: &str, max_age: Option<u32>) -> String {
         1..=ID_TOKEN_BYTES_MAX => (token, max_age),
         _ => ("", Some(0)),
     };
-    strict_cookie(ID_TOKEN_COOKIE, token, "/auth/logout", max_age)
+    strict_cookie(
+        ID_TOKEN_COOKIE,
+        token,
+        "/auth/logout",
+        max_age,
+        HttpOnly::Yes,
+    )
 }
