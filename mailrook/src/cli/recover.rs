@@ -142,13 +142,17 @@ impl<'c> RecoverySession<'c> {
             (true, false) => "restore a backup, or pass --accept-damage",
             (false, _) => "restore a backup",
         };
+        let mut others = self.others(copy);
+        if others.is_empty() {
+            others.push("another node".to_owned());
+        }
         Err(CliError::Refused(format!(
             "the replica of shard {} is damaged ({cause}), so nothing was changed. Run `mailrook \
              cluster recover` on {} to find an intact one. If that node and a majority of the \
              replicas can run, start them: the shard then repairs itself. If no replica is intact, \
              {last_resort}",
             copy.shard,
-            self.others(copy).join(", "),
+            others.join(", "),
         )))
     }
 

@@ -32,7 +32,7 @@ use crate::{
         encode_entry, encode_vote, log_id, visit_entries,
     },
     startup_check::log_group_id,
-    state::GroupStateStore,
+    state::{AppliedState, GroupStateStore},
 };
 
 /// Last log position and membership of a replica.
@@ -59,9 +59,9 @@ pub struct ReplicaReport {
 }
 
 impl ReplicaReport {
-    /// True if the replica contains data to recover.
+    /// True if the replica has received the group's data. Without tables, its voters may be unknown.
     pub fn has_content(&self) -> bool {
-        !self.voters.is_empty()
+        !self.voters.is_empty() || (!self.has_tables && self.last_index > 0)
     }
 }
 
@@ -93,10 +93,15 @@ impl QuorumRecovery {
             grows_disk_reserve: true,
             ..NodeOptions::new(data_dir)
         };
-        let data_dir = open_data_dir(&options, NodeEnvironment::default(), true)?;
-        if let Some((shard, cause)) = data_dir.damaged.first_key_value() {
-            return Err(damage_error(&data_dir.dir.group_path(*shard), cause));
+        let mut data_dir = open_data_dir(&options, NodeEnvironment::default(), true)?;
+        // Replicas that cannot even run log-only must not block the recovery of the others.
+        for (shard, cause) in std::mem::take(&mut data_dir.damaged) {
+            let (engine, path) = (&data_dir.state_engine, data_dir.dir.group_path(shard));
+            let unknown = AppliedState::default();
+            let state = GroupStateStore::without_tables(engine, &path, shard, unknown, cause);
+            data_dir.states.push((shard, state));
         }
+        data_dir.states.sort_by_key(|(shard, _)| *shard);
         Ok(QuorumRecovery { data_dir })
     }
 

@@ -2,12 +2,15 @@
 
 use std::{fs, path::Path};
 
+use mailrook_types::ShardId;
+
 use super::{
     data_dirs::{ONE, applied, copy_dir, crashed, refused, stopped},
     machine::command,
     options, parts, start, try_start,
 };
 use crate::{
+    QuorumRecovery,
     data_dir::{HardStateGuard, LogPosition, SavedVote, replace_file},
     group::raft::Entry,
     log::{
@@ -16,6 +19,7 @@ use crate::{
     },
     node::opened_data_dir::open_data_dir,
     startup_check::log_group_id,
+    state::AppliedState,
 };
 
 /// Writes to a log that no node has open.
@@ -139,6 +143,36 @@ async fn vote_missing_in_the_hard_state_is_added() {
     let known = opened.hard_state.content().groups[&ONE].vote;
     assert_eq!(known.map(|vote| vote.term), Some(99));
     opened.log.close();
+}
+
+#[tokio::test]
+async fn replica_without_tables_or_membership_blocks_no_other_recovery() {
+    let dir = stopped(3).await;
+    let put = |key, value| RaftLogWrite::PutRecord {
+        group: log_group_id(ONE),
+        key,
+        value,
+    };
+    // Version 0.2.0 purges the log without recording the flushed position.
+    let purge = vec![
+        put(
+            RaftLogRecordKey::LastPurged,
+            encode_log_id(&log_id(1, 1, 2)),
+        ),
+        put(RaftLogRecordKey::Flushed, AppliedState::default().encode()),
+    ];
+    edit(dir.path(), purge);
+    fs::remove_file(dir.path().join("groups/1/state-1/CURRENT")).unwrap();
+
+    let recovery = QuorumRecovery::open(dir.path()).unwrap();
+    let replicas = recovery.replicas().unwrap();
+    let lost = replicas.iter().find(|it| it.shard == ONE).unwrap();
+    assert!(!lost.has_tables && lost.table_damage.is_some(), "{lost:?}");
+    // `cluster recover --all` silently skips replicas without content.
+    assert!(lost.has_content(), "{lost:?}");
+    recovery.recover(ONE, None).unwrap_err();
+    recovery.recover(ShardId::META, None).unwrap();
+    recovery.close();
 }
 
 #[tokio::test]
