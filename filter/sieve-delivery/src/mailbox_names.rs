@@ -7,6 +7,7 @@ use mailrook_store_api::{
     StoreError,
     guest_access::{is_reserved_name, owner_prefix, parse_shared_name},
     meta::PolicySubject,
+    namespaces::BindingWindow,
     restored_accounts::current_account,
     shard::MailboxRef,
 };
@@ -125,14 +126,26 @@ impl Attempt<'_> {
             &*self.service.dependencies.directory,
             &self.service.namespaces,
         );
+        let Some((address, mailbox)) = parse_shared_name(internal.as_str()) else {
+            return Ok(Some(internal.to_string()));
+        };
+        let mut is_doubtful = false;
+        if let Some(window) = BindingWindow::read(directory).await? {
+            let present = directory.account_by_address(&address).await?;
+            is_doubtful = window.is_doubtful(present.as_deref());
+        }
         let mut bound = None;
         for owner in self.script_owners(chain, index) {
+            if is_doubtful {
+                // The sweep may not have seen this script yet.
+                let store = &self.service.dependencies.store;
+                let recorded = Box::pin(store.record_earlier_names(owner.clone())).await;
+                recorded.map_err(|error| StoreError::Unavailable(error.to_string()))?;
+            }
             let names = namespaces.recorded_names(directory, &owner).await?;
             bound = bound.or(names.and_then(|names| names.owner(written)));
         }
-        let Some(((id, created), (address, mailbox))) =
-            bound.zip(parse_shared_name(internal.as_str()))
-        else {
+        let Some((id, created)) = bound else {
             return Ok(Some(internal.to_string()));
         };
         let owner = current_account(directory, id).await?;

@@ -7,12 +7,15 @@ use mailrook_store_api::{
     StoreError,
     guest_access::{OTHER_USERS, parse_shared_name},
     meta::{PolicyKey, PolicyKind, PolicySubject},
-    namespaces::ScriptNames,
+    namespaces::{BindingWindow, ScriptNames},
     policies,
 };
 use mailrook_types::{AccountId, Feature, Timestamp};
 
 use crate::{Diagnostic, ScriptSelection, SieveError, SieveStore};
+
+/// Owner of a name whose meaning is unknown. No account has this ID, so the user keeps the mail.
+const NOBODY: (AccountId, Timestamp) = (AccountId(u64::MAX), Timestamp(0));
 
 impl SieveStore {
     /// Records the present meaning of the names in scripts that an earlier release saved.
@@ -27,7 +30,9 @@ impl SieveStore {
                 Err(SieveError::NoSuchAccount) => return Ok(()),
                 written => written?,
             };
-            let present = self.present_owners(&owner, &written).await?;
+            let present = self
+                .present_owners(&owner, &written, &BTreeSet::new())
+                .await?;
             if present.keys().all(|name| recorded.owner(name).is_some()) {
                 return Ok(());
             }
@@ -103,7 +108,7 @@ impl SieveStore {
             after.names.insert(name.clone(), is_shared);
         }
         // Saving a script that contains an address means its present owner, if it has one.
-        after.owners = self.present_owners(&owner, &(&old | &new)).await?;
+        after.owners = self.present_owners(&owner, &(&old | &new), &new).await?;
         for (name, former) in before.owners {
             match after.owners.get(&name).filter(|_| new.contains(&name)) {
                 Some(present) if *present != former => {
@@ -136,24 +141,35 @@ impl SieveStore {
     }
 
     /// Looks up the accounts whose addresses are part of the names in the scripts of `owner`.
+    /// A doubtful name gets [`NOBODY`], unless it is being `saved` now.
     async fn present_owners(
         &self,
         owner: &PolicySubject,
         names: &BTreeSet<String>,
+        saved: &BTreeSet<String>,
     ) -> Result<BTreeMap<String, (AccountId, Timestamp)>, StoreError> {
         let (directory, mut owners) = (&*self.directory, BTreeMap::new());
         let view = match owner {
             PolicySubject::Account(account) => self.namespaces.view(directory, *account).await?,
             _ => None,
         };
+        let window = BindingWindow::read(directory).await?;
         for name in names {
             let internal = view
                 .as_ref()
                 .filter(|view| view.prefix_of(name) == Some(view.layout.other_users.as_str()))
                 .and_then(|view| view.script_to_internal(name));
-            if let Some((address, _)) = parse_shared_name(internal.as_ref().unwrap_or(name))
-                && let Some(record) = directory.account_by_address(&address).await?
-            {
+            let Some((address, _)) = parse_shared_name(internal.as_ref().unwrap_or(name)) else {
+                continue;
+            };
+            let record = directory.account_by_address(&address).await?;
+            let is_doubtful = window
+                .as_ref()
+                .is_some_and(|it| it.is_doubtful(record.as_deref()));
+            // An address with a variable means whoever has it at delivery.
+            if is_doubtful && !saved.contains(name) && !address.local.as_str().contains("${") {
+                owners.insert(name.clone(), NOBODY);
+            } else if let Some(record) = record {
                 owners.insert(name.clone(), (record.id, record.created));
             }
         }

@@ -4,6 +4,7 @@
 //! `Other Users/bob@example.org/Orders`. A [`NamespaceView`] translates them to and from one user's
 //! *client names*, such as `INBOX.Lists.rust` and `Shared.bob.Orders`. It grants no access.
 
+mod binding_window;
 mod script_names;
 mod usable_names;
 mod view;
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use self::script_names::ScriptNameIndex;
 pub use self::{
+    binding_window::BindingWindow,
     script_names::ScriptNames,
     view::{NamespaceView, PUBLIC_FOLDERS},
 };

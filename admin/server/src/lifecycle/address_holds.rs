@@ -18,6 +18,7 @@ use mailrook_store_api::{
         PolicyChange, PolicyKey, PolicyKind, PolicySelection, PolicySubject, RecipientResolution,
         SETTING_ABUSE, SETTING_POSTMASTER,
     },
+    namespaces::BindingWindow,
     policies::{self, Policy},
     restored_accounts::current_account,
 };
@@ -79,6 +80,9 @@ impl AddressGuard for AddressHolds {
                 let changes = try_join_all(reads).await?;
                 let changes = Vec::from_iter(changes.into_iter().flatten());
                 let stored = self.store(changes).await;
+                let renames =
+                    BindingWindow::record_renames(&*self.directory, &*self.mailstore, batch);
+                let stored = stored.and(renames.await);
                 match stored.and(self.record_former(batch).await) {
                     // Removing an account is a way to free space.
                     Err(error @ StoreError::Full(_)) => {

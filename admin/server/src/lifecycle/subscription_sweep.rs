@@ -6,6 +6,7 @@ use mailrook_admin_api::{AdminRequest, LifecycleRequest};
 use mailrook_store_api::{
     DirectoryCalls,
     meta::{NodeState, PolicySubject, meta_list},
+    namespaces::BindingWindow,
     shared_state::{Codec, Setting},
     subscriptions::SharedSubscriptions,
 };
@@ -47,6 +48,7 @@ impl RequestHandler {
 
     /// Binds the names of all accounts. An account that fails does not stop the others.
     async fn sweep_names(&self, is_final: bool) -> Result<(), AdminError> {
+        BindingWindow::open(&*self.directory, &*self.mailstore, !is_final).await?;
         let (mut after, mut failure, mut pages) = (None, None, 0);
         let mut scopes = HashSet::from([PolicySubject::Site]);
         loop {
@@ -67,6 +69,9 @@ impl RequestHandler {
         }
         for scope in scopes {
             self.sieve.record_earlier_names(scope).await?;
+        }
+        if is_final && failure.is_none() {
+            BindingWindow::close(&*self.directory).await?;
         }
         let marker = (pages > 1 || !is_final).then_some(is_final);
         if failure.is_none() && IS_DONE.get(&*self.directory).await? != marker {

@@ -427,6 +427,30 @@ async fn stuck_journal_report_is_shown_after_its_archive_is_renamed_or_removed()
 }
 
 #[tokio::test]
+async fn account_renamed_before_the_last_sweep_is_a_doubtful_owner() {
+    use mailrook_account_sync::AddressGuard;
+    use mailrook_store_api::namespaces::BindingWindow;
+
+    let server = server_with_users().await;
+    server.twin.set_level(Feature::Custody.level());
+    let (directory, holds) = (&*server.handler.directory, server.handler.address_holds());
+    let [ann, bob] = ["ann@a.test", "bob@a.test"].map(|it| Address::parse(it).unwrap());
+    // The LDAP sync does this before a rename, without a sweep.
+    holds.record_owners(vec![bob.clone()]).await.unwrap();
+    let window = BindingWindow::read(directory).await.unwrap().unwrap();
+    for (address, is_doubtful) in [(&ann, false), (&bob, true)] {
+        let record = directory.account_by_address(address).await.unwrap();
+        assert_eq!(window.is_doubtful(record.as_deref()), is_doubtful);
+    }
+    assert!(matches!(
+        server.handler.bind_subscriptions().await,
+        Ok(true)
+    ));
+    holds.record_owners(vec![ann]).await.unwrap();
+    assert!(BindingWindow::read(directory).await.unwrap().is_none());
+}
+
+#[tokio::test]
 async fn rename_binds_names_stored_after_a_sweep_in_a_mixed_cluster() {
     use mailrook_store_api::meta::{MetaCommand, PolicySubject};
 

@@ -1,10 +1,12 @@
 //! `fileinto` and `mailboxexists` with the mailboxes of other users.
 
+use std::time::Duration;
+
 use mailrook_sieve_store::ScriptRef;
 use mailrook_store_api::{
     AccountDirectory, MailstoreCalls,
     meta::{MetaCommand, PolicyKey, PolicyKind, PolicySubject},
-    namespaces::{NamespaceCache, NamespaceLayout, NamespacePolicy},
+    namespaces::{BindingWindow, NamespaceCache, NamespaceLayout, NamespacePolicy},
     policies,
     shard::{
         AccountOperationCall, AclGrantee, DirectFiling, LocalTarget, MailboxRef, NewMailbox,
@@ -78,6 +80,35 @@ impl Rig {
             .await
             .unwrap()
             .unwrap();
+    }
+
+    /// Begins an upgrade, in which `A` stores a script without a record of its names.
+    async fn unbound_script(&self, text: &str) {
+        self.cluster.set_level(Feature::Custody.level());
+        BindingWindow::open(&self.cluster, &self.cluster, true)
+            .await
+            .unwrap();
+        self.cluster.advance_log_time(Duration::from_secs(1));
+        let account = self.id(A).await;
+        let text = format!(r#"require ["fileinto", "variables"]; {text}"#);
+        let stored = self
+            .store
+            .restore_script(account, "rules", text.into_bytes());
+        stored.await.unwrap();
+        let script = Some(ScriptRef::Name("rules".to_owned()));
+        self.store.activate(account, script, None).await.unwrap();
+    }
+
+    async fn rename_b(&self) {
+        let (from, to) = (address(B), address("c@example.test"));
+        let rename = MetaCommand::RenameAccount { from, to };
+        self.cluster.command(rename).await.unwrap();
+    }
+
+    async fn finish_sweep(&self) {
+        let owner = PolicySubject::Account(self.id(A).await);
+        self.store.record_earlier_names(owner).await.unwrap();
+        BindingWindow::close(&self.cluster).await.unwrap();
     }
 
     /// Gives `A` rights to [`SHARED`].
@@ -306,11 +337,7 @@ async fn shared_name_follows_its_owner_until_it_is_saved_again() {
         rig.share("lri").await;
         let script = format!(r#"fileinto "{written}";"#);
         rig.script(A, &script).await;
-        let (from, to) = (address(B), address("c@example.test"));
-        rig.cluster
-            .command(MetaCommand::RenameAccount { from, to })
-            .await
-            .unwrap();
+        rig.rename_b().await;
         rig.add_account(B).await;
         rig.share("lri").await;
         rig.deliver(&rig.node(), &mail(1)).await;
@@ -318,6 +345,44 @@ async fn shared_name_follows_its_owner_until_it_is_saved_again() {
         rig.script(A, &script).await;
         rig.deliver(&rig.node(), &mail(2)).await;
         assert_eq!(rig.queued_for(B).await.len(), 1);
+    }
+}
+
+#[tokio::test]
+async fn unbound_name_reaches_no_successor_until_it_is_saved_again() {
+    for sweep in ["never", "before the reuse", "after the reuse"] {
+        let (rig, script) = (Rig::new().await, format!(r#"fileinto "{SHARED}";"#));
+        rig.unbound_script(&script).await;
+        rig.rename_b().await;
+        if sweep == "before the reuse" {
+            rig.finish_sweep().await;
+        }
+        rig.add_account(B).await;
+        if sweep == "after the reuse" {
+            rig.finish_sweep().await;
+        }
+        rig.share("lri").await;
+        rig.deliver(&rig.node(), &mail(1)).await;
+        assert_eq!(rig.queued().await.len(), 0, "{sweep}");
+        assert_eq!(rig.count(A, "INBOX").await, 2, "kept, with a notice");
+        rig.script(A, &script).await;
+        rig.deliver(&rig.node(), &mail(2)).await;
+        assert_eq!(rig.queued_for(B).await.len(), 1, "{sweep}");
+    }
+}
+
+#[tokio::test]
+async fn unbound_name_reaches_an_unchanged_or_computed_owner() {
+    for local in ["b", "${user}"] {
+        let rig = Rig::new().await;
+        rig.share("lri").await;
+        let folder = format!("Other Users/{local}@example.test/Archive");
+        let script = format!(r#"set "user" "b"; fileinto "{folder}";"#);
+        rig.unbound_script(&script).await;
+        rig.deliver(&rig.node(), &mail(1)).await;
+        rig.finish_sweep().await;
+        rig.deliver(&rig.node(), &mail(2)).await;
+        assert_eq!(rig.queued().await.len(), 2, "{local}");
     }
 }
 

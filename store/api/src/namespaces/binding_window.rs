@@ -1,0 +1,101 @@
+//! Period in which scripts of release 0.3.0 may name a folder's owner without a recorded ID.
+//!
+//! Neither scripts nor renames have a time, so such a name is trusted only if its account has had
+//! the address since the period began. That takes only the directory, and works while shards are down.
+
+use std::collections::BTreeSet;
+
+use mailrook_meta::AccountRecord;
+use mailrook_types::{AccountId, Address, Feature, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    AccountDirectory, Mailstore, StoreError,
+    shared_state::{Codec, Setting},
+};
+
+/// Not set before the window opens, and `null` after it has closed.
+const WINDOW: Setting<'static, Option<BindingWindow>> =
+    Setting::new("script-binding-window", Codec::JSON);
+
+/// Maximum number of listed accounts, which fit into a setting of 64 KiB.
+const RENAMED_MAX: usize = 3000;
+
+/// Changes of addresses since an upgrade began, kept until the names in all scripts are bound.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct BindingWindow {
+    opened: Timestamp,
+    renamed: BTreeSet<AccountId>,
+}
+
+impl BindingWindow {
+    /// Returns the window if it is open.
+    pub async fn read(directory: &dyn AccountDirectory) -> Result<Option<Self>, StoreError> {
+        Ok(WINDOW.get(directory).await?.flatten())
+    }
+
+    /// Opens the window at the feature level of release 0.3.0. A closed one needs `may_reopen`.
+    pub async fn open(
+        directory: &dyn AccountDirectory,
+        mailstore: &dyn Mailstore,
+        may_reopen: bool,
+    ) -> Result<(), StoreError> {
+        if mailstore.has_feature(Feature::AccountReplacement).await?
+            || !mailstore.has_feature(Feature::Custody).await?
+        {
+            return Ok(());
+        }
+        let opening = WINDOW.update::<StoreError>(directory, |stored| {
+            if stored
+                .as_ref()
+                .is_some_and(|it| it.is_some() || !may_reopen)
+            {
+                return Ok(stored);
+            }
+            let (opened, renamed) = (Timestamp::now(), BTreeSet::new());
+            Ok(Some(Some(Self { opened, renamed })))
+        });
+        opening.await.map(drop)
+    }
+
+    /// Records the accounts that are about to give up these addresses, and may take others.
+    pub async fn record_renames(
+        directory: &dyn AccountDirectory,
+        mailstore: &dyn Mailstore,
+        addresses: &[Address],
+    ) -> Result<(), StoreError> {
+        Self::open(directory, mailstore, false).await?;
+        if Self::read(directory).await?.is_none() {
+            return Ok(());
+        }
+        let mut ids = Vec::new();
+        for address in addresses {
+            if let Some(record) = directory.account_by_address(address).await? {
+                ids.push(record.id);
+            }
+        }
+        let recording = WINDOW.update::<StoreError>(directory, |mut stored| {
+            if let Some(Some(window)) = &mut stored {
+                let room = RENAMED_MAX.saturating_sub(window.renamed.len());
+                window.renamed.extend(ids.iter().take(room).copied());
+                if ids.len() > room {
+                    // Every account counts as new.
+                    window.opened = Timestamp(0);
+                }
+            }
+            Ok(stored)
+        });
+        recording.await.map(drop)
+    }
+
+    /// Closes the window, once all names are bound and no node of release 0.3.0 remains.
+    pub async fn close(directory: &dyn AccountDirectory) -> Result<(), StoreError> {
+        let closing = WINDOW.update::<StoreError>(directory, |stored| Ok(stored.and(Some(None))));
+        closing.await.map(drop)
+    }
+
+    /// True if an address with this present owner, or without one, may have had another.
+    pub fn is_doubtful(&self, owner: Option<&AccountRecord>) -> bool {
+        owner.is_none_or(|it| it.created > self.opened || self.renamed.contains(&it.id))
+    }
+}
