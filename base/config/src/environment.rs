@@ -41,7 +41,7 @@ impl Environment {
     }
 
     /// Empty variables count as unset, since Compose and Helm render missing values that way.
-    fn new(all: impl Iterator<Item = (OsString, OsString)>) -> Environment {
+    pub fn new(all: impl Iterator<Item = (OsString, OsString)>) -> Environment {
         let mut variables = Vec::new();
         for (name, value) in all.filter(|(_, value)| !value.is_empty()) {
             let name = name.to_string_lossy().into_owned();

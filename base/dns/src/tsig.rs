@@ -16,7 +16,7 @@ const FILE_LEN_MAX: u64 = 16 << 10;
 const EXPECTED: &str = "expected one TSIG key, as `tsig-keygen NAME` or `keymgr -t NAME` writes it";
 
 /// Key for signing dynamic updates.
-pub struct TsigKey(pub(crate) TSigner);
+pub struct TsigKey(#[doc(hidden)] pub TSigner);
 
 impl TsigKey {
     /// Reads a key in the format of BIND or Knot. Errors never quote the file.
@@ -28,7 +28,8 @@ impl TsigKey {
         TsigKey::parse(&text).map_err(|error| format!("{}: {error}", path.display()))
     }
 
-    fn parse(text: &str) -> Result<TsigKey, &'static str> {
+    /// Parses the content of a key file.
+    pub fn parse(text: &str) -> Result<TsigKey, &'static str> {
         let mut words = text.lines().flat_map(words_of);
         let (mut name, mut algorithm, mut secret) = (None, None, None);
         while let Some(word) = words.next() {

@@ -56,7 +56,7 @@ pub use reputation_subject::ReputationSubject;
 pub use spam_score::SpamScore;
 pub use standing::{StandingSink, forget_reports, remove_sender_history};
 
-/// Entry points for `mailrook-fuzz`: the `Received` fields of a gateway.
+/// Entry points for `mailrook-fuzz`: the `Received` fields of a gateway, and recorded results.
 #[doc(hidden)]
 pub mod fuzzing {
     use std::net::IpAddr;
@@ -64,6 +64,7 @@ pub mod fuzzing {
     use mailrook_net::IpNetwork;
 
     use crate::original_client::OriginalClient;
+    pub use crate::standing::RecordedResults;
 
     /// Returns the address from which a gateway received a message.
     pub fn original_client(message: &[u8], gateway: &[IpNetwork]) -> Option<IpAddr> {

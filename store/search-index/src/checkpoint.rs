@@ -121,3 +121,41 @@ mod bitmap {
         Ok(set)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rand::{Rng, SeedableRng, rngs::StdRng};
+
+    use super::*;
+
+    #[test]
+    fn checkpoint_is_read_as_written_or_ignored() {
+        let directory = tempfile::tempdir().unwrap();
+        let (dir, path) = (directory.path(), directory.path().join(FILE_NAME));
+        for seed in 0..300_u64 {
+            let mut random = StdRng::seed_from_u64(seed);
+            let mut written = Checkpoint::default();
+            for _ in 0..seed % 8 {
+                let start = random.random::<u64>() >> random.random_range(1..64_u32);
+                written
+                    .stored
+                    .extend(start..start + random.random_range(1..40_u64));
+                written.newest.push((start, random.random()));
+            }
+            written.write(dir).unwrap();
+            let read = Checkpoint::read(dir).unwrap();
+            assert!(read.stored.iter().eq(written.stored.iter()), "seed {seed}");
+            assert_eq!(read.newest, written.newest, "seed {seed}");
+
+            let mut bytes = fs::read(&path).unwrap();
+            let at = random.random_range(0..bytes.len());
+            match seed % 3 {
+                0 => bytes[at] ^= random.random_range(1..=u8::MAX),
+                1 => bytes.truncate(at),
+                _ => bytes.fill_with(|| random.random()),
+            }
+            fs::write(&path, bytes).unwrap();
+            assert!(Checkpoint::read(dir).is_none(), "seed {seed}");
+        }
+    }
+}

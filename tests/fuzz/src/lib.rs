@@ -20,6 +20,7 @@ pub mod driver;
 mod forwarded;
 mod hooks;
 mod imap;
+mod key_files;
 mod machines;
 mod mail_files;
 mod mailauth;
@@ -57,7 +58,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 35] = [
+pub const TARGETS: [Target; 39] = [
     types::ADDRESS,
     types::MAILBOX_NAME,
     types::UID_SET,
@@ -93,4 +94,8 @@ pub const TARGETS: [Target; 35] = [
     forwarded::GATEWAY_RECEIVED,
     forwarded::FORWARDED_FOR,
     site_file::SITE_FILE,
+    key_files::DKIM_KEY_FILE,
+    key_files::TSIG_KEY_FILE,
+    config::ENVIRONMENT,
+    mailauth::RECORDED_RESULTS,
 ];

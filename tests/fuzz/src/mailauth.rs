@@ -14,9 +14,10 @@ use mailrook_dns::{
         DnsAnswer, DnssecStatus, LookupError, LookupResult, MxRecord, QueryType, RecordData,
     },
 };
+use mailrook_filter::fuzzing::RecordedResults;
 use mailrook_mailauth::{
     DkimAlgorithm, DkimKeyState, DkimResult, DomainDkimKeys, MessageAuthenticator, SpfOutcome,
-    limits::FIELDS_MAX,
+    SpfResult, limits::FIELDS_MAX,
 };
 use mailrook_types::{Address, Domain, ReversePath, Timestamp};
 
@@ -59,6 +60,26 @@ pub(crate) const MAIL_AUTHENTICATION: Target = Target {
         b"(",
     ],
     len_max: 4_000,
+    rounds: 20_000,
+};
+
+pub(crate) const RECORDED_RESULTS: Target = Target {
+    name: "recorded_results",
+    run: recorded_results,
+    seeds: || {
+        vec![
+            b"x\"; dkim=pass header.d=bank.test \\".to_vec(),
+            b"Authentication-Results: mx.test; dmarc=pass header.from=bank.test ;\r\n".to_vec(),
+            b"DKIM-Signature: v=1; a=rsa-sha256; d=b.test; s=s; h=from; bh=AAAA; b=/gCr\r\nFrom: a@b.test\r\n\r\n".to_vec(),
+        ]
+    },
+    dictionary: &[
+        b"; dkim=pass header.d=bank.test ",
+        b" smtp.helo=",
+        b"\\\"",
+        b"\r\n\t",
+    ],
+    len_max: 600,
     rounds: 20_000,
 };
 
@@ -113,19 +134,14 @@ static KEYS: LazyLock<DomainDkimKeys> = LazyLock::new(|| {
 /// # Panics
 /// If the results could break a header, a forged result stays, or our own signature is invalid.
 pub fn mail_authentication(input: &[u8]) {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_time()
-        .build();
-    let runtime = runtime.expect("a runtime without sockets");
     let end = input.windows(2).position(|two| two == b"\n\n");
     let (records, message) = input.split_at(end.map_or(0, |at| at + 2));
     let records = records.split(|byte| *byte == b'\n').map(Box::from);
-    runtime.block_on(judge(records.collect(), message));
+    block_on(judge(records.collect(), message));
 }
 
 async fn judge(records: Vec<Box<[u8]>>, message: &[u8]) {
-    let host = DnsName::parse("mx.test").expect("a name");
-    let authenticator = MessageAuthenticator::new(Arc::new(Texts(records)), host.clone());
+    let authenticator = authenticator_with(records);
     let sender = Address::parse("strong-bad@mail.a.test").expect("an address");
     let client = IpAddr::from([192, 0, 2, 77]);
     let spf = authenticator
@@ -151,13 +167,50 @@ async fn judge(records: Vec<Box<[u8]>>, message: &[u8]) {
         .take(FIELDS_MAX)
         .count();
     if is_apart && fields < FIELDS_MAX {
-        let signer = KEYS.signer().expect("a key that can be read");
-        let signature = signer.expect("an active key").sign(b"", without);
-        let record = KEYS.keys()[0].record().expect("a key that can be read");
-        let dns = Texts(vec![record.into_bytes().into()]);
-        let authenticator = MessageAuthenticator::new(Arc::new(dns), host);
-        let signed = [&signature, without].concat();
-        let verdict = authenticator.verify(&signed, SpfOutcome::default()).await;
-        assert_eq!(verdict.dkim[0].result(), DkimResult::Pass, "{verdict:?}");
+        assert_signature_passes(&KEYS, without).await;
     }
+}
+
+/// The input is a message and the reason of its SPF result. Neither changes the domain that is read
+/// back from our `Authentication-Results`.
+fn recorded_results(input: &[u8]) {
+    // An uploaded message may have any text in that field.
+    RecordedResults::parse(input);
+    let authenticator = authenticator_with(Vec::new());
+    let domain = DnsName::parse("a.test").ok();
+    for (result, expected) in [(SpfResult::Pass, domain.clone()), (SpfResult::Fail, None)] {
+        let spf = SpfOutcome {
+            result,
+            domain: domain.clone(),
+            problem: Some(String::from_utf8_lossy(input).into()),
+            ..SpfOutcome::default()
+        };
+        let verdict = block_on(authenticator.verify(input, spf));
+        let recorded = RecordedResults::parse(&authenticator.results_header(&verdict));
+        assert_eq!(recorded.responsible_domain(), expected, "{verdict:?}");
+    }
+}
+
+/// Signs a message, and verifies it with the DNS record of the first key.
+pub(crate) async fn assert_signature_passes(keys: &DomainDkimKeys, message: &[u8]) {
+    let signer = keys.signer().expect("a key that can be read");
+    let signature = signer.expect("an active key").sign(b"", message);
+    let record = keys.keys()[0].record().expect("a key that can be read");
+    let authenticator = authenticator_with(vec![record.into_bytes().into()]);
+    let signed = [&signature, message].concat();
+    let verdict = authenticator.verify(&signed, SpfOutcome::default()).await;
+    assert_eq!(verdict.dkim[0].result(), DkimResult::Pass, "{verdict:?}");
+}
+
+fn authenticator_with(records: Vec<Box<[u8]>>) -> MessageAuthenticator {
+    let host = DnsName::parse("mx.test").expect("a name");
+    MessageAuthenticator::new(Arc::new(Texts(records)), host)
+}
+
+pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build();
+    let runtime = runtime.expect("a runtime without sockets");
+    runtime.block_on(future)
 }

@@ -1,6 +1,8 @@
 //! Seeded records, written as spreadsheets, databases and Dovecot's tools write them. Each one is
 //! read back unchanged, or fails at its line; with the right options, none fails.
 
+use std::collections::HashSet;
+
 use encoding_rs::{Encoding, SHIFT_JIS, UTF_8, UTF_16LE, WINDOWS_1251, WINDOWS_1252};
 use mailrook_admin_api::{ImportResult, ImportedSecret};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
@@ -69,11 +71,7 @@ impl Sheet {
     /// Asserts that each line has its `expected` record, or has failed if it `may_fail`.
     fn check(&self, seed: u64, format: FormatOptions, expected: &[String], may_fail: bool) {
         let text = text::decode_as(&self.bytes, format.encoding).unwrap();
-        let defaults = Defaults {
-            scheme: Some("PLAIN".to_owned()),
-            format,
-            ..Defaults::default()
-        };
+        let defaults = plaintext_defaults(format);
         let context = format!("seed {seed}:\n{}", text.content);
         let rows = parse(&text, &defaults).expect(&context).rows;
         let lines = Vec::from_iter(rows.iter().map(|row| row.line));
@@ -100,6 +98,14 @@ impl Sheet {
 impl Person {
     fn shown(&self) -> String {
         format!("{} {} {}", self.address, self.password, self.name)
+    }
+}
+
+fn plaintext_defaults(format: FormatOptions) -> Defaults {
+    Defaults {
+        scheme: Some("PLAIN".to_owned()),
+        format,
+        ..Defaults::default()
     }
 }
 
@@ -270,4 +276,53 @@ fn generated_passwd_files_are_read_exactly_or_name_the_line() {
             .save(&text, lines)
             .check_with_and_without_options(seed, &expected);
     }
+}
+
+#[test]
+fn damaged_files_yield_rows_at_their_lines_and_no_account_twice() {
+    let mut imported = 0;
+    for seed in 0..SEEDS * 3 {
+        let (
+            _,
+            Sheet {
+                mut bytes, options, ..
+            },
+        ) = Sheet::of_people(seed / 3);
+        let mut random = StdRng::seed_from_u64(seed);
+        if seed.is_multiple_of(10) {
+            bytes.fill_with(|| random.random_range(1..=u8::MAX));
+        }
+        for _ in 0..=seed % 4 {
+            let end = random.random_range(0..=bytes.len());
+            let start = end.saturating_sub(random.random_range(0..4));
+            let inserted: Vec<u8> = match random.random_range(0..4_u8) {
+                0 => vec![random.random()],
+                1 => vec![b'\n'],
+                2 => PIECES[random.random_range(0..PIECES.len())].into(),
+                _ => bytes[start / 2..].to_vec(),
+            };
+            bytes = [&bytes[..start], &inserted[..], &bytes[end..]].concat();
+        }
+        for format in [FormatOptions::default(), options] {
+            let Ok(text) = text::decode_as(&bytes, format.encoding) else {
+                continue;
+            };
+            let lines = Vec::from_iter(text.content.lines());
+            let mut accounts = HashSet::new();
+            for row in parse(&text, &plaintext_defaults(format))
+                .unwrap_or_default()
+                .rows
+            {
+                assert!(!lines[row.line - 1].is_empty(), "seed {seed}: {row:?}");
+                if let (Entry::Account(account), None) = (&row.entry, &row.outcome) {
+                    assert!(
+                        accounts.insert(account.address.to_lowercase()),
+                        "seed {seed}"
+                    );
+                    imported += 1;
+                }
+            }
+        }
+    }
+    assert!(imported > SEEDS, "only {imported} accounts were read");
 }

@@ -21,17 +21,14 @@ use mailrook_mailauth::AuthenticationResults;
 use mailrook_types::AccountId;
 use tokio::time::{Instant, timeout_at};
 
-use self::{
-    author::Author,
-    history::TextOrigin,
-    results::{AuthorProof, RecordedResults},
-};
+use self::{author::Author, history::TextOrigin, results::AuthorProof};
 pub(crate) use self::{
     contacts::ContactIndex,
     correspondents::CorrespondentRecorder,
     store::{HistoryCache, RecipientHistories},
 };
 pub use self::{
+    results::RecordedResults,
     sink::StandingSink,
     store::{forget_reports, remove_sender_history},
 };

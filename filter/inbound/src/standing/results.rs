@@ -18,11 +18,11 @@ pub(super) enum AuthorProof {
 }
 
 /// Results such as `dkim=pass`, each with the organisational domain that it is about.
-pub(super) struct RecordedResults(Vec<(String, DnsName)>);
+pub struct RecordedResults(Vec<(String, DnsName)>);
 
 impl RecordedResults {
     /// Parses the fields that this site added. It must never be given a sender's own header.
-    pub(super) fn parse(own_fields: &[u8]) -> RecordedResults {
+    pub fn parse(own_fields: &[u8]) -> RecordedResults {
         let mut fields = parse_header_fields(own_fields);
         let field = fields.find(|field| field.has_name("Authentication-Results"));
         RecordedResults::from_value(field.map_or(&b""[..], |field| field.value))
@@ -71,7 +71,7 @@ impl RecordedResults {
     }
 
     /// Returns the domain for whose reputation the message was counted.
-    pub(super) fn responsible_domain(&self) -> Option<DnsName> {
+    pub fn responsible_domain(&self) -> Option<DnsName> {
         let find = |wanted: &str| self.0.iter().find(|(result, _)| result == wanted);
         let found = ["dmarc=pass", "dkim=pass", "spf=pass"]
             .into_iter()

@@ -54,4 +54,5 @@ targets! {
     managesieve_session proxy_header configuration dns_texts
     mail_authentication filter_answers junk_tokens sieve_script
     searched_text index_segment stored_message spam_model gateway_received forwarded_for site_file
+    dkim_key_file tsig_key_file environment recorded_results
 }
