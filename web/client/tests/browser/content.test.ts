@@ -1,49 +1,12 @@
 /** Nothing of a message is hidden from its reader, and what is sent is what the writer sees. */
 import assert from "node:assert/strict";
-import { after, afterEach, before, beforeEach, test } from "node:test";
-import type { Browser, Page } from "playwright-core";
-import { sleep } from "../../src/jmap/http.ts";
+import { test } from "node:test";
 import type { Email, Mailbox } from "../../src/jmap/types.ts";
-import { launchChromium } from "../server/chromium.ts";
-import { WebServer } from "../server/http.ts";
-import { JmapServer } from "../server/jmap.ts";
 import { DOT } from "../server/mail.ts";
 import { typeSequence } from "./key-sequence.ts";
+import { address, page, server, signInBeforeEach, until } from "./signed-in.ts";
 
-let server: WebServer;
-let browser: Browser;
-let page: Page;
-let address: string;
-
-before(async () => {
-  browser = await launchChromium();
-});
-
-after(() => browser.close());
-
-beforeEach(async () => {
-  server = new WebServer(new JmapServer(0));
-  address = await server.listen(0);
-  page = await browser.newPage({ locale: "en-GB", viewport: { width: 1300, height: 800 } });
-  page.setDefaultTimeout(30_000);
-  await page.goto(address);
-  await page.getByLabel("Email address").fill("anna@example.org");
-  await page.getByLabel("Password").fill("right");
-  await page.keyboard.press("Enter");
-  await page.locator(".row time").first().waitFor();
-});
-
-afterEach(async () => {
-  await page.close();
-  server.close();
-});
-
-async function until(condition: () => boolean): Promise<void> {
-  for (let wait = 0; !condition(); wait += 20) {
-    assert.ok(wait < 30_000, `never came true: ${condition}`);
-    await sleep(20);
-  }
-}
+signInBeforeEach({ context: { serviceWorkers: "allow" } });
 
 async function open(subject: string, text: string, type = "text/html"): Promise<void> {
   server.jmap.deliver(subject, text, type);

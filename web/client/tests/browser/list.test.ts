@@ -1,45 +1,13 @@
 /** The message list and the folders: whole-folder commands, dragging, layout and search. */
 import assert from "node:assert/strict";
-import { after, afterEach, before, beforeEach, test } from "node:test";
-import type { Browser, Page } from "playwright-core";
+import { test } from "node:test";
 import type { Mailbox } from "../../src/jmap/types.ts";
-import { launchChromium } from "../server/chromium.ts";
-import { WebServer } from "../server/http.ts";
-import { JmapServer } from "../server/jmap.ts";
 import { expectAccessible } from "./accessibility.ts";
 import { typeSequence } from "./key-sequence.ts";
+import { button, page, server, signInBeforeEach, until } from "./signed-in.ts";
 
-let server: WebServer;
-let browser: Browser;
-let page: Page;
+signInBeforeEach({ messageCount: 1_300, timeoutMs: 15_000, context: { viewport: { width: 1400, height: 800 } } });
 
-before(async () => {
-  browser = await launchChromium();
-});
-
-after(() => browser.close());
-
-beforeEach(async () => {
-  server = new WebServer(new JmapServer(1_300));
-  const viewport = { width: 1400, height: 800 };
-  const context = await browser.newContext({ locale: "en-GB", viewport, serviceWorkers: "block" });
-  context.setDefaultTimeout(15_000);
-  page = await context.newPage();
-  page.on("pageerror", (error) => server.leaks.push(String(error)));
-  await page.goto(await server.listen(0));
-  await page.getByLabel("Email address").fill("anna@example.org");
-  await page.getByLabel("Password").fill("right");
-  await page.keyboard.press("Enter");
-  await page.locator(".row time").first().waitFor();
-});
-
-afterEach(async () => {
-  await page.context().close();
-  server.close();
-  assert.deepEqual(server.leaks, []);
-});
-
-const button = (name: string) => page.getByRole("button", { name, exact: true });
 const link = (name: string) => page.locator(".folders").getByRole("link", { name });
 const row = (position: number) => page.locator(`.row[aria-posinset="${position}"]`);
 const notice = (text: string) => page.locator(".notice").getByText(text).waitFor();
@@ -54,13 +22,6 @@ function folder(name: string): Mailbox {
 function moveOnServer(id: string, name: string): void {
   const update = { [id]: { mailboxIds: { [folder(name).id]: true } } };
   server.jmap.execute(JSON.stringify({ methodCalls: [["Email/set", { update }, "c"]] }));
-}
-
-async function until(condition: () => boolean): Promise<void> {
-  for (let wait = 0; !condition(); wait += 20) {
-    assert.ok(wait < 15_000, `never came true: ${condition}`);
-    await new Promise((resolve) => setTimeout(resolve, 20));
-  }
 }
 
 test("a whole folder moves at once during an outage, without later mail, and the move can be undone", async () => {

@@ -1,50 +1,21 @@
 /** Sent HTML, rendered on its own, shows what the composer showed, and the composer shows what the source showed. */
 import assert from "node:assert/strict";
-import { after, afterEach, before, beforeEach, test } from "node:test";
-import type { Browser, Page } from "playwright-core";
-import { sleep } from "../../src/jmap/http.ts";
+import { afterEach, test } from "node:test";
+import type { Page } from "playwright-core";
 import type { Email } from "../../src/jmap/types.ts";
-import { launchChromium } from "../server/chromium.ts";
-import { WebServer } from "../server/http.ts";
-import { JmapServer } from "../server/jmap.ts";
 import { hostileHtml } from "./hostile-html.ts";
 import { documentOf, generated, picture, TYPICAL, wordItem } from "./office-html.ts";
 import { renderedWords, type Word } from "./rendering.ts";
+import { browser, button, page, server, signInBeforeEach, until } from "./signed-in.ts";
 
 const FIRST_SEED = Number(process.env.MAILROOK_HTML_SEED ?? 1);
 
-let server: WebServer;
-let browser: Browser;
-let page: Page;
 /** A mail client without styles of its own. */
-let recipient: Page;
+let recipient: Page | undefined;
 
-before(async () => {
-  browser = await launchChromium();
-  recipient = await browser.newPage({ offline: true });
-});
+signInBeforeEach({ prepare: () => setSignature("") });
+afterEach(() => assert.deepEqual(server.images, []));
 
-after(() => browser.close());
-
-beforeEach(async () => {
-  server = new WebServer(new JmapServer(0));
-  setSignature("");
-  page = await browser.newPage({ locale: "en-GB", viewport: { width: 1300, height: 800 }, serviceWorkers: "block" });
-  page.on("pageerror", (error) => server.leaks.push(String(error)));
-  await page.goto(await server.listen(0));
-  await page.getByLabel("Email address").fill("anna@example.org");
-  await page.getByLabel("Password").fill("right");
-  await page.keyboard.press("Enter");
-  await page.locator(".row time").first().waitFor();
-});
-
-afterEach(async () => {
-  await page.close();
-  server.close();
-  assert.deepEqual([server.leaks, server.images], [[], []]);
-});
-
-const button = (name: string) => page.getByRole("button", { name, exact: true });
 const editor = () => page.locator(".editor");
 const texts = (words: Word[]) => words.map(({ text }) => text).join(" ");
 const described = (words: Word[]) => words.map(({ text, direction, look }) => `${text} ${direction} ${look}`);
@@ -55,6 +26,7 @@ function setSignature(htmlSignature: string): void {
 }
 
 async function render(html: string): Promise<Word[]> {
+  recipient ??= await browser.newPage({ offline: true });
   await recipient.setContent(`<!doctype html>${html}`);
   return renderedWords(recipient, "html");
 }
@@ -114,7 +86,7 @@ async function send(): Promise<{ words: Word[]; html: string; text: string }> {
   const shown = await renderedWords(page, ".editor");
   const isFolded = await button("Show quoted text").isVisible();
   await button("Send").click();
-  for (let round = 0; jmap.sent.length === 0; round += 1, await sleep(20)) assert.ok(round < 1_500, "not sent");
+  await until(() => jmap.sent.length > 0);
   const { bodyValues, attachments } = jmap.email(jmap.sent[0] ?? "") as Email;
   const html = bodyValues.html?.value ?? "";
   assert.doesNotMatch(html, /<style|class=|mso-|var\(|url\(|<img(?![^>]* src="(cid|https?):)/);
