@@ -95,7 +95,10 @@ impl Checkpoint {
 /// Encodes a set as runs: the gap after the previous run, and the length.
 mod bitmap {
     use roaring::RoaringTreemap;
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+    use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
+
+    /// Maximum size of a decoded set: 16 MiB as bits. A larger account loads without a checkpoint.
+    pub(super) const IDS_MAX: u64 = 1 << 27;
 
     pub(super) fn serialize<S: Serializer>(set: &RoaringTreemap, to: S) -> Result<S::Ok, S::Error> {
         let (mut runs, mut end) = (Vec::<(u64, u64)>::new(), 0_u64);
@@ -113,7 +116,12 @@ mod bitmap {
         from: D,
     ) -> Result<RoaringTreemap, D::Error> {
         let (mut set, mut end) = (RoaringTreemap::new(), 0_u64);
+        let mut count = 0_u64;
         for (gap, len) in Vec::<(u64, u64)>::deserialize(from)? {
+            count = count.saturating_add(len);
+            if count > IDS_MAX {
+                return Err(D::Error::custom("too many message IDs"));
+            }
             let start = end.saturating_add(gap);
             end = start.saturating_add(len);
             set.insert_range(start..end);
@@ -127,6 +135,15 @@ mod tests {
     use rand::{Rng, SeedableRng, rngs::StdRng};
 
     use super::*;
+
+    #[test]
+    fn overlong_runs_are_refused() {
+        for (len, is_valid) in [(1, true), (bitmap::IDS_MAX, false)] {
+            let (none, runs) = (Vec::<u64>::new(), vec![(0_u64, 1_u64), (1, len)]);
+            let decoded = decode::<Checkpoint>(&encode(&(&none, runs, &none)));
+            assert_eq!(decoded.is_ok(), is_valid);
+        }
+    }
 
     #[test]
     fn checkpoint_is_read_as_written_or_ignored() {
