@@ -40,6 +40,7 @@ pub async fn reconcile(
             }
             return stop_for(plan.objection, &mut report);
         }
+        let vacates = !plan.vacated.is_empty();
         if let Some(guard) = &renames.guard {
             guard.record_owners(plan.vacated).await?;
         }
@@ -53,11 +54,16 @@ pub async fn reconcile(
             account_ids: plan.account_ids,
             hang_after_first_write: options.hang_after_first_write,
         };
-        if !plan.leaving_domain.is_empty() {
+        if vacates || !plan.leaving_domain.is_empty() {
             // An unavailable shard must not delay disabling the users who have left.
             let lockouts = (plan.accounts).partition_point(|step| step.locks_out.is_some());
             let lockouts = Vec::from_iter(plan.accounts.drain(..lockouts));
             applier.apply(lockouts).await?;
+        }
+        if vacates && let Some(guard) = &renames.guard {
+            guard.bind_names().await?;
+        }
+        if !plan.leaving_domain.is_empty() {
             renames.revoke_domain_shares(&plan.leaving_domain).await?;
         }
         applier.apply(plan.accounts).await?;

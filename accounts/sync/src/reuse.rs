@@ -18,6 +18,9 @@ pub trait AddressGuard: Send + Sync {
     /// Returns the claimed addresses that are held back, in lower case, each with the reason.
     fn holds(&self, claims: Vec<AddressClaim>) -> StoreFuture<'_, BTreeMap<Address, String>>;
 
+    /// Binds the names of shared folders that an earlier release stored, before a rename.
+    fn bind_names(&self) -> StoreFuture<'_, ()>;
+
     /// Records the owners of addresses that are about to be given up, and binds the masters.
     fn record_owners(&self, addresses: Vec<Address>) -> StoreFuture<'_, ()>;
 }

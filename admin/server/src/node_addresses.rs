@@ -11,6 +11,7 @@ use mailrook_config::Config;
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, StoreError,
     meta::{NodeState, POLICY_BYTES_MAX, PolicyKey, PolicyKind, PolicySubject, meta_list},
+    namespaces::BindingWindow,
     policies::{self, Policy},
 };
 use mailrook_types::{Address, AddressPattern, Domain, Feature, RewriteTarget};
@@ -92,6 +93,8 @@ impl RequestHandler {
     pub async fn publish_site_addresses(&self) -> Result<(), AdminError> {
         let holds = self.address_holds();
         holds.bind_masters().await?;
+        // Every node does this, because the leader may be the last one to be upgraded.
+        BindingWindow::open(&*self.directory, &*self.mailstore, false).await?;
         if !self
             .mailstore
             .has_known_feature(Feature::NodeAddresses)

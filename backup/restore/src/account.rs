@@ -35,10 +35,11 @@ use super::{
 const POSTMASTER_NOTE: &str =
     "If it received postmaster@ without an alias, add that address with `mailrook alias add`.";
 
-/// Policies that an account gets before it can log in or forward mail.
-const RESTRICTIONS: [PolicyKind; 5] = [
+/// Policies that an account gets before it can log in or forward mail, and before its scripts.
+const RESTRICTIONS: [PolicyKind; 6] = [
     PolicyKind::DISABLEMENT,
     PolicyKind::RULE,
+    PolicyKind::SCRIPT_NAMES,
     PolicyKind::SENDING_HOLD,
     PolicyKind::SENDING_LIMITS,
     PolicyKind::SSO_SUBJECT,

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use mailrook_sieve::{CompileOptions, compile};
-use mailrook_store_api::shard::SieveSnapshot;
+use mailrook_sieve::{CompileOptions, compile, written_mailboxes};
+use mailrook_store_api::{guest_access::parse_shared_name, shard::SieveSnapshot};
 use mailrook_types::Address;
 
 use super::{
@@ -31,6 +31,16 @@ impl Redirects {
             is_computed: targets.is_none(),
             targets: targets.into_iter().flatten().filter_map(parse).collect(),
         }
+    }
+
+    /// Includes the owners of shared folders, because a domain's script is restored by saving it.
+    pub(super) fn of_domain_script(text: &[u8]) -> Redirects {
+        let mut found = Redirects::of_script(text);
+        for name in written_mailboxes(text) {
+            let owner = parse_shared_name(&name).map(|it| it.0);
+            found.targets.extend(owner);
+        }
+        found
     }
 
     /// Finds the targets of the active script and, if it includes any, of all others.
@@ -95,6 +105,13 @@ mod tests {
             let targets = Vec::from_iter(found.targets);
             assert_eq!(targets, [Address::parse("bob@a.test").unwrap()], "{text}");
         }
+    }
+
+    #[test]
+    fn folder_owner_is_a_target_of_a_domain_script() {
+        let text = br#"require "fileinto"; fileinto "Other Users/bob@a.test/A";"#;
+        let targets = Vec::from_iter(Redirects::of_domain_script(text).targets);
+        assert_eq!(targets, [Address::parse("bob@a.test").unwrap()]);
     }
 
     #[test]

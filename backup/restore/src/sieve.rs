@@ -306,7 +306,7 @@ pub(super) fn restore_domain_scripts(
             Some(now) if now.digest == blake3::hash(&script.text).to_string() => continue,
             Some(_) => "Changed since the backup, and left unchanged",
             None if restore.dry_run => {
-                match Redirects::of_script(&script.text).review_reason(restore)? {
+                match Redirects::of_domain_script(&script.text).review_reason(restore)? {
                     Some(_) => "Would not be restored, because a target may have new recipients",
                     None => "Missing",
                 }
@@ -353,7 +353,7 @@ fn put_domain_script(
     script: &SharedScript,
     losses: &mut Losses,
 ) -> Result<Option<String>, RestoreError> {
-    if let Some(reason) = Redirects::of_script(&script.text).review_reason(restore)? {
+    if let Some(reason) = Redirects::of_domain_script(&script.text).review_reason(restore)? {
         return Ok(Some(reason));
     }
     let what = format!("Sieve script {:?} of {domain}", script.name);

@@ -2,7 +2,7 @@
 //! ones, but never make a personal name a shared one.
 
 use futures::future::try_join_all;
-use mailrook_sieve_store::RuleFolder;
+use mailrook_sieve_store::{RuleFolder, SieveError};
 use mailrook_store_api::{
     StoreError,
     guest_access::{is_reserved_name, owner_prefix, parse_shared_name},
@@ -90,8 +90,7 @@ impl Attempt<'_> {
             };
             if names.has_bare_public && owner == recipient {
                 // The sweep after the upgrade has not reached this account yet.
-                let pinned = dependencies.store.record_earlier_names(owner.clone()).await;
-                pinned.map_err(|error| StoreError::Unavailable(error.to_string()))?;
+                self.record_earlier_names(&owner).await?;
                 names = namespaces
                     .recorded_names(directory, &owner)
                     .await?
@@ -134,19 +133,17 @@ impl Attempt<'_> {
             let present = directory.account_by_address(&address).await?;
             is_doubtful = window.is_doubtful(present.as_deref());
         }
-        let mut bound = None;
+        let (mut bound, mut is_recorded) = (None, true);
         for owner in self.script_owners(chain, index) {
             if is_doubtful {
                 // The sweep may not have seen this script yet.
-                let store = &self.service.dependencies.store;
-                let recorded = Box::pin(store.record_earlier_names(owner.clone())).await;
-                recorded.map_err(|error| StoreError::Unavailable(error.to_string()))?;
+                is_recorded &= self.record_earlier_names(&owner).await?;
             }
             let names = namespaces.recorded_names(directory, &owner).await?;
             bound = bound.or(names.and_then(|names| names.owner(written)));
         }
         let Some((id, created)) = bound else {
-            return Ok(Some(internal.to_string()));
+            return Ok(is_recorded.then(|| internal.to_string()));
         };
         let owner = current_account(directory, id).await?;
         // After a restore into another cluster, a stranger may have the ID.
@@ -156,6 +153,16 @@ impl Attempt<'_> {
             return Ok(Some(internal.to_string()));
         }
         Ok(owner.map(|owner| format!("{}{mailbox}", owner_prefix(&owner))))
+    }
+
+    /// Returns false if the directory refuses the record. That may last, so it defers no mail.
+    async fn record_earlier_names(&self, owner: &PolicySubject) -> Result<bool, StoreError> {
+        let store = &self.service.dependencies.store;
+        match Box::pin(store.record_earlier_names(owner.clone())).await {
+            Ok(()) => Ok(true),
+            Err(SieveError::Refused(_)) => Ok(false),
+            Err(error) => Err(StoreError::Unavailable(error.to_string())),
+        }
     }
 
     /// Says that a personal mailbox is missing, and how to name a public folder of that name.

@@ -10,7 +10,7 @@ use mailrook_store_api::{
     namespaces::{BindingWindow, ScriptNames},
     policies,
 };
-use mailrook_types::{AccountId, Feature, Timestamp};
+use mailrook_types::{AccountId, Address, Feature, Timestamp};
 
 use crate::{Diagnostic, ScriptSelection, SieveError, SieveStore};
 
@@ -24,7 +24,7 @@ impl SieveStore {
             .namespaces
             .recorded_names(&*self.directory, &owner)
             .await?;
-        if let Some(recorded) = recorded {
+        if let Some(recorded) = recorded.filter(|it| !it.has_bare_public) {
             // An earlier release may have changed the scripts since.
             let written = match self.written_names(&owner).await {
                 Err(SieveError::NoSuchAccount) => return Ok(()),
@@ -38,10 +38,36 @@ impl SieveStore {
             }
         }
         match self.record_names(owner, b"").await {
-            // A save or a removal came first.
-            Err(SieveError::Refused(_) | SieveError::NoSuchAccount) => Ok(()),
+            Err(SieveError::NoSuchAccount) => Ok(()),
             result => result.map(drop),
         }
+    }
+
+    /// Binds the unrecorded names that a restored script adds to [`NOBODY`], because their addresses
+    /// may have changed owner since the backup. Removes no entry: other scripts may follow.
+    pub(crate) async fn record_restored_names(
+        &self,
+        account: AccountId,
+        text: &[u8],
+    ) -> Result<(), SieveError> {
+        let (directory, owner) = (&*self.directory, PolicySubject::Account(account));
+        let written = names_in(vec![text.to_vec()]).await?;
+        let addresses = self.addresses_in(&owner, &written).await?;
+        if addresses.is_empty() || !self.mailstore.has_feature(Feature::Policies).await? {
+            return Ok(());
+        }
+        let existing = self.written_names(&owner).await?;
+        let key = PolicyKey::of(PolicyKind::SCRIPT_NAMES, owner.clone());
+        let (mut names, version) = match policies::get::<ScriptNames>(directory, key).await? {
+            Some(stored) => (stored.value, stored.version),
+            None => (self.namespaces.inherited_names(directory, &owner).await?, 0),
+        };
+        for (name, address) in addresses {
+            if !existing.contains(&name) && !has_variable(&address) {
+                names.owners.entry(name).or_insert(NOBODY);
+            }
+        }
+        self.put_names(owner, &names, Some(version)).await
     }
 
     /// Records the meaning of the names in `text`, which `owner` is about to store. A name that one
@@ -124,12 +150,23 @@ impl SieveStore {
         let is_inherited =
             is_earlier && after.owners.is_empty() && after.names.values().all(|it| *it);
         if needs_record || (!is_inherited && after != recorded.unwrap_or_default()) {
-            let mut put = policies::put(PolicyKey::of(PolicyKind::SCRIPT_NAMES, owner), &after);
-            put.version_before = is_earlier.then_some(0);
-            let outcome = policies::change(directory, vec![put]).await?;
-            outcome.map_err(|refusal| SieveError::Refused(refusal.to_string()))?;
+            self.put_names(owner, &after, is_earlier.then_some(0))
+                .await?;
         }
         Ok(warnings)
+    }
+
+    async fn put_names(
+        &self,
+        owner: PolicySubject,
+        names: &ScriptNames,
+        version_before: Option<u64>,
+    ) -> Result<(), SieveError> {
+        let mut put = policies::put(PolicyKey::of(PolicyKind::SCRIPT_NAMES, owner), names);
+        put.version_before = version_before;
+        let outcome = policies::change(&*self.directory, vec![put]).await?;
+        outcome.map_err(|refusal| SieveError::Refused(refusal.to_string()))?;
+        Ok(())
     }
 
     /// Lists the mailbox names in the scripts of `owner`, as they are written.
@@ -149,31 +186,42 @@ impl SieveStore {
         saved: &BTreeSet<String>,
     ) -> Result<BTreeMap<String, (AccountId, Timestamp)>, StoreError> {
         let (directory, mut owners) = (&*self.directory, BTreeMap::new());
+        let window = BindingWindow::read(directory).await?;
+        for (name, address) in self.addresses_in(owner, names).await? {
+            let record = directory.account_by_address(&address).await?;
+            let is_doubtful = window
+                .as_ref()
+                .is_some_and(|it| it.is_doubtful(record.as_deref()));
+            if is_doubtful && !saved.contains(&name) && !has_variable(&address) {
+                owners.insert(name, NOBODY);
+            } else if let Some(record) = record {
+                owners.insert(name, (record.id, record.created));
+            }
+        }
+        Ok(owners)
+    }
+
+    /// Selects the names that contain an address, each with that address.
+    async fn addresses_in(
+        &self,
+        owner: &PolicySubject,
+        names: &BTreeSet<String>,
+    ) -> Result<Vec<(String, Address)>, StoreError> {
+        let (directory, mut addresses) = (&*self.directory, Vec::new());
         let view = match owner {
             PolicySubject::Account(account) => self.namespaces.view(directory, *account).await?,
             _ => None,
         };
-        let window = BindingWindow::read(directory).await?;
         for name in names {
             let internal = view
                 .as_ref()
                 .filter(|view| view.prefix_of(name) == Some(view.layout.other_users.as_str()))
                 .and_then(|view| view.script_to_internal(name));
-            let Some((address, _)) = parse_shared_name(internal.as_ref().unwrap_or(name)) else {
-                continue;
-            };
-            let record = directory.account_by_address(&address).await?;
-            let is_doubtful = window
-                .as_ref()
-                .is_some_and(|it| it.is_doubtful(record.as_deref()));
-            // An address with a variable means whoever has it at delivery.
-            if is_doubtful && !saved.contains(name) && !address.local.as_str().contains("${") {
-                owners.insert(name.clone(), NOBODY);
-            } else if let Some(record) = record {
-                owners.insert(name.clone(), (record.id, record.created));
+            if let Some((address, _)) = parse_shared_name(internal.as_ref().unwrap_or(name)) {
+                addresses.push((name.clone(), address));
             }
         }
-        Ok(owners)
+        Ok(addresses)
     }
 
     pub(crate) async fn texts_of(&self, owner: &PolicySubject) -> Result<Vec<Vec<u8>>, SieveError> {
@@ -188,6 +236,11 @@ impl SieveStore {
         let scripts = self.shared_scripts(domain).await?;
         Ok(scripts.into_iter().map(|script| script.text).collect())
     }
+}
+
+/// True if the address is computed, and so means whoever has it at delivery.
+fn has_variable(address: &Address) -> bool {
+    address.local.as_str().contains("${")
 }
 
 /// Parses scripts on a blocking thread.

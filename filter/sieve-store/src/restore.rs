@@ -18,6 +18,7 @@ impl SieveStore {
         let saved_len = text.len();
         let text = self.drop_stale_folder_ids(account, text).await?;
         let is_edited = text.len() != saved_len;
+        Box::pin(self.record_restored_names(account, &text)).await?;
         let change = SieveChange::Put {
             name: name.to_owned(),
             text: ScriptText::Inline(text),

@@ -70,6 +70,17 @@ impl AddressGuard for AddressHolds {
         Box::pin(self.find_holds(claims))
     }
 
+    fn bind_names(&self) -> StoreFuture<'_, ()> {
+        Box::pin(async move {
+            let is_upgrading = BindingWindow::read(&*self.directory).await?.is_some();
+            // An unrelated shard that is down must not prevent a rename.
+            if is_upgrading && let Err(error) = self.bind_all_names().await {
+                tracing::warn!(%error, "cannot bind the names of shared folders");
+            }
+            Ok(())
+        })
+    }
+
     fn record_owners(&self, addresses: Vec<Address>) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             self.bind_masters().await?;

@@ -12,6 +12,7 @@ use mailrook_store_api::{
         DomainAliasRefusal, DomainRecord, PolicyKind, PolicySelection, SETTING_ABUSE,
         SETTING_POSTMASTER, meta_command, meta_list,
     },
+    namespaces::BindingWindow,
     policies,
     site_domain::default_aliases,
 };
@@ -83,6 +84,7 @@ impl RequestHandler {
         }
         self.copy_sharing_owners(&from, &to).await?;
         self.record_rename(&to).await?;
+        BindingWindow::record_domain_rename(&*self.directory, &to).await?;
         let call = meta_command::rename_domain(from.clone(), to.clone());
         let step = self.directory.write(call).await??;
         if !step.is_complete {

@@ -12,8 +12,9 @@ use mailrook_store_api::{
 };
 use mailrook_types::{AccountId, Feature};
 
-use super::forwardings::READ_TIMEOUT;
+use super::{address_holds::AddressHolds, forwardings::READ_TIMEOUT};
 use crate::{
+    listing::AddressRange,
     quota::{ShardTask, run_on_shards},
     request_handler::{AdminError, PAGE, RequestHandler},
 };
@@ -46,38 +47,18 @@ impl RequestHandler {
         }))
     }
 
-    /// Binds the names of all accounts. An account that fails does not stop the others.
+    /// Binds the names of all accounts, and records that.
     async fn sweep_names(&self, is_final: bool) -> Result<(), AdminError> {
         BindingWindow::open(&*self.directory, &*self.mailstore, !is_final).await?;
-        let (mut after, mut failure, mut pages) = (None, None, 0);
-        let mut scopes = HashSet::from([PolicySubject::Site]);
-        loop {
-            let records = self.account_records(None, after, PAGE).await?;
-            let Some(last) = records.last() else { break };
-            after = Some(last.address.clone());
-            pages += 1;
-            let mut tasks: Vec<ShardTask<'_, ()>> = Vec::new();
-            for record in &records {
-                scopes.insert(PolicySubject::Domain(record.address.domain.clone()));
-                tasks.push((
-                    record.shard,
-                    Box::pin(self.bind_subscriptions_of(record.id)),
-                ));
-            }
-            let results = run_on_shards(tasks, READ_TIMEOUT).await;
-            failure = failure.or(results.into_iter().find_map(Result::err));
-        }
-        for scope in scopes {
-            self.sieve.record_earlier_names(scope).await?;
-        }
-        if is_final && failure.is_none() {
+        let pages = self.address_holds().bind_all_names().await?;
+        if is_final {
             BindingWindow::close(&*self.directory).await?;
         }
         let marker = (pages > 1 || !is_final).then_some(is_final);
-        if failure.is_none() && IS_DONE.get(&*self.directory).await? != marker {
+        if IS_DONE.get(&*self.directory).await? != marker {
             IS_DONE.put(&*self.directory, marker.as_ref()).await?;
         }
-        failure.map_or(Ok(()), Err)
+        Ok(())
     }
 
     /// Sweeps before a request that takes an account's address away, while release 0.3.0 may still
@@ -118,12 +99,51 @@ impl RequestHandler {
             user,
         }
     }
+}
+
+impl AddressHolds {
+    /// Returns the number of pages of accounts. An account that fails does not stop the others.
+    pub(super) async fn bind_all_names(&self) -> Result<usize, AdminError> {
+        let (mut after, mut failure, mut pages) = (None, None, 0);
+        let mut scopes = HashSet::from([PolicySubject::Site]);
+        loop {
+            let range = AddressRange {
+                after,
+                ..AddressRange::default()
+            };
+            let records = range.accounts(&*self.directory, PAGE).await?;
+            let Some(last) = records.last() else { break };
+            after = Some(last.address.clone());
+            pages += 1;
+            let mut tasks: Vec<ShardTask<'_, ()>> = Vec::new();
+            for record in &records {
+                scopes.insert(PolicySubject::Domain(record.address.domain.clone()));
+                tasks.push((
+                    record.shard,
+                    Box::pin(self.bind_subscriptions_of(record.id)),
+                ));
+            }
+            let results = run_on_shards(tasks, READ_TIMEOUT).await;
+            failure = failure.or(results.into_iter().find_map(Result::err));
+        }
+        for scope in scopes {
+            let recorded = self.sieve.record_earlier_names(scope).await;
+            failure = failure.or(recorded.err().map(AdminError::from));
+        }
+        failure.map_or(Ok(pages), Err)
+    }
 
     async fn bind_subscriptions_of(&self, user: AccountId) -> Result<(), AdminError> {
         self.sieve
             .record_earlier_names(PolicySubject::Account(user))
             .await?;
-        self.shared_subscriptions(user).list(None).await?;
+        let subscriptions = SharedSubscriptions {
+            directory: &*self.directory,
+            store: &*self.mailstore,
+            tables: &*self.tables,
+            user,
+        };
+        subscriptions.list(None).await?;
         Ok(())
     }
 }

@@ -435,7 +435,7 @@ async fn account_renamed_before_the_last_sweep_is_a_doubtful_owner() {
     server.twin.set_level(Feature::Custody.level());
     let (directory, holds) = (&*server.handler.directory, server.handler.address_holds());
     let [ann, bob] = ["ann@a.test", "bob@a.test"].map(|it| Address::parse(it).unwrap());
-    // The LDAP sync does this before a rename, without a sweep.
+    // The LDAP sync does this before a rename, before its sweep.
     holds.record_owners(vec![bob.clone()]).await.unwrap();
     let window = BindingWindow::read(directory).await.unwrap().unwrap();
     for (address, is_doubtful) in [(&ann, false), (&bob, true)] {
@@ -448,6 +448,43 @@ async fn account_renamed_before_the_last_sweep_is_a_doubtful_owner() {
     ));
     holds.record_owners(vec![ann]).await.unwrap();
     assert!(BindingWindow::read(directory).await.unwrap().is_none());
+}
+
+#[tokio::test]
+async fn ldap_guard_sweeps_only_during_an_upgrade() {
+    use mailrook_account_sync::AddressGuard;
+    use mailrook_store_api::{namespaces::ScriptNames, policies};
+
+    let server = server_with_users().await;
+    let (directory, sieve) = (&*server.handler.directory, &server.handler.sieve);
+    let script = br#"require "fileinto"; fileinto "Other Users/gone@a.test/A";"#;
+    sieve.put_shared(None, "before", script).await.unwrap();
+    for (feature, count) in [(Feature::AccountReplacement, 0), (Feature::Custody, 1)] {
+        server.twin.set_level(feature.level());
+        server.handler.publish_site_addresses().await.unwrap();
+        server.handler.address_holds().bind_names().await.unwrap();
+        let records = policies::list::<ScriptNames>(directory, None).await;
+        assert_eq!(records.unwrap().len(), count);
+    }
+}
+
+#[tokio::test]
+async fn any_node_opens_the_binding_window_which_doubts_a_renamed_domain() {
+    use mailrook_store_api::namespaces::BindingWindow;
+
+    let server = server_with_users().await;
+    let directory = &*server.handler.directory;
+    server.handler.publish_site_addresses().await.unwrap();
+    assert!(BindingWindow::read(directory).await.unwrap().is_none());
+    server.twin.set_level(Feature::Custody.level());
+    server.handler.publish_site_addresses().await.unwrap();
+    let ann = Address::parse("ann@a.test").unwrap();
+    BindingWindow::record_domain_rename(directory, &ann.domain)
+        .await
+        .unwrap();
+    let window = BindingWindow::read(directory).await.unwrap().unwrap();
+    let record = directory.account_by_address(&ann).await.unwrap();
+    assert!(window.is_doubtful(record.as_deref()));
 }
 
 #[tokio::test]

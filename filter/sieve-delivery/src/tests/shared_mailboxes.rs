@@ -10,7 +10,7 @@ use mailrook_store_api::{
     policies,
     shard::{
         AccountOperationCall, AclGrantee, DirectFiling, LocalTarget, MailboxRef, NewMailbox,
-        account_operation,
+        ScriptText, SieveChange, SieveOperation, account_operation, limits::SCRIPTS_MAX,
     },
 };
 use mailrook_types::{Feature, Flags, MailboxId, MailboxName, Rights, RightsUpdate, SystemFlags};
@@ -91,10 +91,17 @@ impl Rig {
         self.cluster.advance_log_time(Duration::from_secs(1));
         let account = self.id(A).await;
         let text = format!(r#"require ["fileinto", "variables"]; {text}"#);
-        let stored = self
-            .store
-            .restore_script(account, "rules", text.into_bytes());
-        stored.await.unwrap();
+        let change = SieveChange::Put {
+            name: "rules".to_owned(),
+            text: ScriptText::Inline(text.into_bytes()),
+            may_replace: false,
+            scripts_max: SCRIPTS_MAX,
+        };
+        let put = SieveOperation {
+            if_in_state: None,
+            change,
+        };
+        self.write(A, account_operation::sieve(put)).await;
         let script = Some(ScriptRef::Name("rules".to_owned()));
         self.store.activate(account, script, None).await.unwrap();
     }
@@ -369,6 +376,49 @@ async fn unbound_name_reaches_no_successor_until_it_is_saved_again() {
         rig.deliver(&rig.node(), &mail(2)).await;
         assert_eq!(rig.queued_for(B).await.len(), 1, "{sweep}");
     }
+}
+
+#[tokio::test]
+async fn restored_name_reaches_only_a_recorded_owner() {
+    for is_recorded in [false, true] {
+        let rig = Rig::new().await;
+        let (store, account) = (&rig.store, rig.id(A).await);
+        let text = format!(r#"require "fileinto"; fileinto "{SHARED}";"#);
+        rig.share("lri").await;
+        if is_recorded {
+            let owner = PolicySubject::Account(account);
+            store.record_names(owner, text.as_bytes()).await.unwrap();
+        }
+        rig.rename_b().await;
+        rig.add_account(B).await;
+        rig.share("lri").await;
+        for (name, text) in [("other", text.replace("Archive", "Old")), ("rules", text)] {
+            let restored = store.restore_script(account, name, text.into_bytes());
+            restored.await.unwrap();
+        }
+        let script = Some(ScriptRef::Name("rules".to_owned()));
+        store.activate(account, script, None).await.unwrap();
+        rig.deliver(&rig.node(), &mail(1)).await;
+        assert_eq!(rig.queued_for(B).await.len(), 0);
+        assert_eq!(rig.queued().await.len(), usize::from(is_recorded));
+    }
+}
+
+#[tokio::test]
+async fn refused_record_fails_the_sweep_and_keeps_the_mail() {
+    let rig = Rig::new().await;
+    // These names do not fit into one policy record.
+    let names = Vec::from_iter((0..1100).map(|n| format!(r#"fileinto "{SHARED}{n}";"#)));
+    let script = format!(r#"fileinto "{SHARED}"; if false {{ {} }}"#, names.concat());
+    rig.unbound_script(&script).await;
+    rig.rename_b().await;
+    rig.add_account(B).await;
+    rig.share("lri").await;
+    let owner = PolicySubject::Account(rig.id(A).await);
+    rig.store.record_earlier_names(owner).await.unwrap_err();
+    rig.deliver(&rig.node(), &mail(1)).await;
+    assert_eq!(rig.queued().await.len(), 0);
+    assert_eq!(rig.count(A, "INBOX").await, 2, "kept, with a notice");
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use mailrook_meta::AccountRecord;
-use mailrook_types::{AccountId, Address, Feature, Timestamp};
+use mailrook_types::{AccountId, Address, Domain, Feature, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -26,6 +26,8 @@ const RENAMED_MAX: usize = 3000;
 pub struct BindingWindow {
     opened: Timestamp,
     renamed: BTreeSet<AccountId>,
+    /// New names of renamed domains.
+    domains: BTreeSet<String>,
 }
 
 impl BindingWindow {
@@ -52,8 +54,11 @@ impl BindingWindow {
             {
                 return Ok(stored);
             }
-            let (opened, renamed) = (Timestamp::now(), BTreeSet::new());
-            Ok(Some(Some(Self { opened, renamed })))
+            Ok(Some(Some(Self {
+                opened: Timestamp::now(),
+                renamed: BTreeSet::new(),
+                domains: BTreeSet::new(),
+            })))
         });
         opening.await.map(drop)
     }
@@ -88,6 +93,20 @@ impl BindingWindow {
         recording.await.map(drop)
     }
 
+    /// Records that the accounts of another domain are about to get addresses in `to`.
+    pub async fn record_domain_rename(
+        directory: &dyn AccountDirectory,
+        to: &Domain,
+    ) -> Result<(), StoreError> {
+        let recording = WINDOW.update::<StoreError>(directory, |mut stored| {
+            if let Some(Some(window)) = &mut stored {
+                window.domains.insert(to.as_str().to_owned());
+            }
+            Ok(stored)
+        });
+        recording.await.map(drop)
+    }
+
     /// Closes the window, once all names are bound and no node of release 0.3.0 remains.
     pub async fn close(directory: &dyn AccountDirectory) -> Result<(), StoreError> {
         let closing = WINDOW.update::<StoreError>(directory, |stored| Ok(stored.and(Some(None))));
@@ -96,6 +115,10 @@ impl BindingWindow {
 
     /// True if an address with this present owner, or without one, may have had another.
     pub fn is_doubtful(&self, owner: Option<&AccountRecord>) -> bool {
-        owner.is_none_or(|it| it.created > self.opened || self.renamed.contains(&it.id))
+        owner.is_none_or(|it| {
+            it.created > self.opened
+                || self.renamed.contains(&it.id)
+                || self.domains.contains(it.address.domain.as_str())
+        })
     }
 }
