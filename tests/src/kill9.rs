@@ -76,7 +76,7 @@ pub struct Plan {
     /// which does not support this.
     pub retry: bool,
     /// Requires that a command that adds several messages adds all or none. Not for Dovecot's
-    /// maildir, where each is a file.
+    /// maildir, where each is a file. Without it there is no MOVE, which Dovecot runs in two steps.
     pub whole: bool,
     /// Longest time from the beginning of the load to the kill; the shortest is 30 ms.
     pub kill_after_ms_max: u64,

@@ -231,7 +231,7 @@ impl Worker {
             };
             match self.random.random_range(0..10) {
                 0..=6 => self.store(&mut imap, &id, uid)?,
-                7..=8 => {
+                7..=8 if self.whole => {
                     self.ledgers[0].moving(&id, Some("Work".to_owned()));
                     imap.ok(&format!("UID MOVE {uid} Work"))?;
                     self.ledgers[0].moved(&id, Some("Work".to_owned()));
