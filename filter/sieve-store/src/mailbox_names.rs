@@ -83,7 +83,10 @@ impl SieveStore {
         }
         let directory = &*self.directory;
         let layout = self.namespaces.layout(directory, &owner).await?;
-        let recorded = self.namespaces.recorded_names(directory, &owner).await?;
+        let key = PolicyKey::of(PolicyKind::SCRIPT_NAMES, owner.clone());
+        let stored = policies::get::<ScriptNames>(directory, key).await?;
+        let version = stored.as_ref().map_or(0, |it| it.version);
+        let recorded = stored.map(|it| it.value);
         let mut before = match &recorded {
             Some(recorded) => recorded.clone(),
             None => self.namespaces.inherited_names(directory, &owner).await?,
@@ -131,6 +134,13 @@ impl SieveStore {
             if has_prefix && !is_shared && new.contains(name) {
                 warnings.push(stays_personal(name));
             }
+            let has_owner = layout
+                .as_ref()
+                .is_some_and(|it| name.starts_with(&it.other_users));
+            let has_many_users = !matches!(owner, PolicySubject::Account(_));
+            if is_shared && has_owner && has_many_users && new.contains(name) {
+                warnings.push(follows_no_rename(name));
+            }
             after.names.insert(name.clone(), is_shared);
         }
         // Saving a script that contains an address means its present owner, if it has one.
@@ -140,7 +150,8 @@ impl SieveStore {
                 Some(present) if *present != former => {
                     warnings.push(warning(format!("{name:?} now means another account")));
                 }
-                None if old.contains(&name) => {
+                // A sweep keeps every entry, since a save records its names before its script.
+                None if text.is_empty() || old.contains(&name) => {
                     after.owners.insert(name, former);
                 }
                 _ => {}
@@ -150,7 +161,7 @@ impl SieveStore {
         let is_inherited =
             is_earlier && after.owners.is_empty() && after.names.values().all(|it| *it);
         if needs_record || (!is_inherited && after != recorded.unwrap_or_default()) {
-            self.put_names(owner, &after, is_earlier.then_some(0))
+            self.put_names(owner, &after, text.is_empty().then_some(version))
                 .await?;
         }
         Ok(warnings)
@@ -260,6 +271,14 @@ fn stays_personal(name: &str) -> Diagnostic {
     let shared = format!("{OTHER_USERS}ADDRESS/FOLDER");
     warning(format!(
         "{name:?} stays a personal folder; for a shared one, write {shared:?}"
+    ))
+}
+
+/// Each recipient has their own layout and domain, so such a name cannot be bound to one account.
+fn follows_no_rename(name: &str) -> Diagnostic {
+    let shared = format!("{OTHER_USERS}ADDRESS/FOLDER");
+    warning(format!(
+        "{name:?} means whoever has that name at delivery; to follow one account, write {shared:?}"
     ))
 }
 

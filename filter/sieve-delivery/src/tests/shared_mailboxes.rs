@@ -272,6 +272,31 @@ async fn names_without_a_prefix_are_personal_and_created_usable() {
 }
 
 #[tokio::test]
+async fn site_script_is_warned_of_an_owner_that_cannot_be_bound() {
+    let rig = Rig::new().await;
+    rig.publish("Public.", false).await;
+    for (mailbox, count) in [("user.b.Archive", 1), ("Public.News", 0)] {
+        let site = format!(r#"require "fileinto"; fileinto "{mailbox}";"#);
+        let saved = rig.store.put_shared(None, "before", site.as_bytes()).await;
+        assert_eq!(saved.unwrap().len(), count, "{mailbox}");
+    }
+}
+
+#[tokio::test]
+async fn sweep_keeps_the_binding_of_a_save_under_way() {
+    let rig = Rig::new().await;
+    let owner = PolicySubject::Account(rig.id(A).await);
+    let shared = format!("Other Users/{B}/Archive");
+    let script = format!(r#"require "fileinto"; fileinto "{shared}";"#);
+    for text in [script.as_bytes(), b""] {
+        rig.store.record_names(owner.clone(), text).await.unwrap();
+    }
+    let cache = NamespaceCache::default();
+    let names = cache.recorded_names(&rig.cluster, &owner).await.unwrap();
+    assert_eq!(names.unwrap().owner(&shared).unwrap().0, rig.id(B).await);
+}
+
+#[tokio::test]
 async fn name_keeps_the_meaning_that_it_had_when_first_saved() {
     let script = r#"fileinto :create "Public.News";"#;
     for (is_saved_first, is_by_earlier_release, public) in
