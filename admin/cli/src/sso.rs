@@ -15,7 +15,7 @@ pub enum Command {
         after_help = "Examples:\n  mailrook account sso rebind alice@example.org\n  mailrook account sso rebind \
          alice@example.org --subject 248289761001\n  mailrook account sso rebind --all\n\nWithout --subject, the \
          next subject that logs in is bound, unless it was ever bound before.\n`mailrook account show` lists the \
-         bound subjects, and the refused ones."
+         bound subjects."
     )]
     Rebind {
         /// Address of the account
