@@ -29,7 +29,8 @@ const CYCLE: [(&str, Step); 6] = [
     ("erase", |run, cluster, _| admin::erase(run, cluster)),
 ];
 
-/// Spreads the steps evenly over the run. Slow steps delay later ones, and can extend the run.
+/// Starts the steps in the first half of each cycle, since the last one needs the rest: an erasure
+/// yields to users, on one node after another. Slow steps delay later ones, and can extend the run.
 pub(super) fn follow(run: &Run, cluster: &mut Cluster) {
     let (options, started) = (&run.options, Instant::now());
     let wait_until = |cluster: &mut Cluster, due: Duration| loop {
@@ -40,15 +41,18 @@ pub(super) fn follow(run: &Run, cluster: &mut Cluster) {
         thread::sleep(POLL_INTERVAL);
     };
     let steps = options.cycles * CYCLE.len();
-    let slot = options.duration / steps as u32;
+    let period = options.duration / options.cycles as u32;
+    let slot = period / (2 * CYCLE.len() as u32);
     for (index, (name, step)) in CYCLE.into_iter().cycle().take(steps).enumerate() {
-        wait_until(cluster, slot * index as u32 + slot / 4);
+        let (cycle, position) = (index / CYCLE.len(), index % CYCLE.len());
+        let due = period * cycle as u32 + slot * position as u32 + slot / 4;
+        wait_until(cluster, due);
         run.step(name, || {
             ensure(
                 started.elapsed() < options.duration + options.timeout,
                 "skipped for lack of time",
             )?;
-            step(run, cluster, index / CYCLE.len())
+            step(run, cluster, cycle)
         });
         run.is_degraded.store(false, Ordering::Relaxed);
         run.save_logs(cluster);

@@ -140,10 +140,10 @@ mod tests {
             record.unexpected_errors += errors;
             service(&record, &options, names, seconds).is_ok()
         };
-        assert!(passes(&["smtp"], 29_000.0, 1, 25.0));
-        assert!(!passes(&["smtp"], 31_000.0, 1, 25.0));
-        assert!(!passes(&["smtp"], 29_000.0, 2, 25.0));
-        assert!(!passes(&["smtp"], 29_000.0, 1, 50.0));
-        assert!(!passes(&["smtp", "pop3"], 29_000.0, 1, 25.0));
+        assert!(passes(&["smtp"], 29_000.0, 1, 50.0));
+        assert!(!passes(&["smtp"], 31_000.0, 1, 50.0));
+        assert!(!passes(&["smtp"], 29_000.0, 2, 50.0));
+        assert!(!passes(&["smtp"], 29_000.0, 1, 100.0));
+        assert!(!passes(&["smtp", "pop3"], 29_000.0, 1, 50.0));
     }
 }
