@@ -57,10 +57,7 @@ pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
             );
         }
     });
-    let number = |name: &str| status.node[name].as_u64();
-    if let (Some(free), Some(reserve)) = (number("disk_free_bytes"), number("disk_reserve_bytes")) {
-        notes.subsystem(Subsystem::Disk, |notes| judge_disk(notes, free, reserve));
-    }
+    notes.subsystem(Subsystem::Disk, |notes| judge_disk(notes, status));
     if let Some(unreached) = &status.cluster_unreached {
         notes.subsystem(Subsystem::Replica, |notes| judge_cut_off(notes, unreached));
     }
@@ -137,7 +134,9 @@ fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
         Severity::Broken,
         format!("This node has no quorum: {}.", view.error),
         "Make sure that a majority of the nodes are running and can reach each other. If they are, \
-         the quorum may be too slow to respond: repair any node that is degraded or has stalled.",
+         the quorum may be too slow to respond: repair any node that is degraded or has stalled. \
+         For a permanent loss of quorum, follow \
+         docs/guides/cluster/repair.md.",
     );
     let is_absent = |node: &PeerNodeStatus| node.link != "up" && !lacks_credentials(node);
     if !view.nodes.is_empty() && view.nodes.iter().all(is_absent) {
@@ -192,16 +191,26 @@ fn judge_expiry(notes: &mut FindingsBuilder, certificate: &CertificateInfo) {
     notes.add(severity, found, advice);
 }
 
-fn judge_disk(notes: &mut FindingsBuilder, free: u64, reserve: u64) {
+fn judge_disk(notes: &mut FindingsBuilder, status: &ServerStatus) {
+    let number = |name: &str| status.node[name].as_u64();
+    let (Some(free), Some(reserve)) = (number("disk_free_bytes"), number("disk_reserve_bytes"))
+    else {
+        return;
+    };
     let (times, of) = ROOM;
     let megabytes = |bytes: u64| format!("{} MB", bytes / 1_000_000);
-    if free < reserve {
+    if free < reserve || status.node["disk_full"].as_bool() == Some(true) {
+        let until = match number("disk_resume_bytes") {
+            Some(resume) if free < resume => format!("{} MB are free", resume.div_ceil(1_000_000)),
+            Some(_) => "a blocked write succeeds; a disk quota may be exceeded".to_owned(),
+            // Servers before 0.4.0 do not report the threshold.
+            None => "more space is free".to_owned(),
+        };
         notes.add(
             Severity::Broken,
             format!(
-                "The disk is full: {} free, below the reserve of {}. This node stores no new mail.",
-                megabytes(free),
-                megabytes(reserve)
+                "The disk is full: {} free. This node stores no new mail until {until}.",
+                megabytes(free)
             ),
             "Free up space, enlarge the disk, or lower store.disk_reserve and restart: see \
              docs/guides/operations/disks.md.",
@@ -487,6 +496,25 @@ mod tests {
     }
 
     #[test]
+    fn full_disk_names_the_free_space_at_which_mail_resumes() {
+        for (megabytes, is_full, expected) in [
+            (37, true, "until 76 MB are free"),
+            (73, true, "until 76 MB are free"),
+            (73, false, "nearly full"),
+            (900, true, "a blocked write"),
+        ] {
+            let mut status = status();
+            status.node = json!({
+                "disk_free_bytes": megabytes * 1_000_000, "disk_full": is_full,
+                "disk_reserve_bytes": 64 << 20, "disk_resume_bytes": 72 << 20,
+            });
+            let found = problems(&status);
+            assert_eq!(found.len(), 1, "{found:?}");
+            assert!(found[0].found.contains(expected), "{found:?}");
+        }
+    }
+
+    #[test]
     fn diverged_backup_is_one_problem_that_asks_for_a_new_repository() {
         let backup =
             json!({"to": "/b", "every_seconds": 60, "diverged": true, "troubles": ["a", "b"]});
@@ -625,6 +653,12 @@ mod tests {
         let text = format!("{found:?}");
         assert!(text.contains("may be empty") && text.contains("cluster recover"));
         assert!(!text.contains("`seeds`") && !text.contains("check the network"));
+    }
+
+    #[test]
+    fn node_without_quorum_points_to_the_recovery_procedure() {
+        let text = format!("{:?}", problems_with_link("connection refused"));
+        assert!(text.contains("cluster/repair.md"), "{text}");
     }
 
     #[test]

@@ -51,7 +51,7 @@ pub enum ClusterCommand {
          without arguments on each surviving machine. Choose the most up-to-date replica: highest \
          term,\n   then highest entry. Recover each shard on one machine only.\n3. On that \
          machine, run the command for the shards without a quorum. Start its server first, then \
-         the others. They\n   move their replicas of these shards to quarantine/ in the data \
+         the others. They\n   move their replicas of these shards to store/quarantine/ in the data \
          directory and rebuild them.\n4. Run `mailrook node replace NAME` for each lost node, and \
          add new nodes. With cluster.secret_file, just start\n   the lost nodes with empty data \
          directories instead.\n\nThe server must be stopped. Start the recovered node first: two old \

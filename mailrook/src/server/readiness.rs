@@ -175,12 +175,8 @@ impl HealthSource for RunningServer {
         let leads = |group: &GroupStatus| group.role == RaftRole::Leader;
         let full = status.filter(|status| status.disk_full && status.groups.iter().any(leads));
         let words = full.map(|status| {
-            let megabytes = |bytes: u64| bytes / 1_000_000;
-            format!(
-                "new mail is refused because the disk is full: {} MB free, {} MB reserved",
-                megabytes(status.disk_free_bytes),
-                megabytes(status.disk_reserve_bytes)
-            )
+            let megabytes = status.disk_free_bytes / 1_000_000;
+            format!("new mail is refused because the disk is full: {megabytes} MB free")
         });
         words.into_iter().collect()
     }

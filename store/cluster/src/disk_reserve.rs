@@ -148,14 +148,18 @@ impl DiskReserve {
         Ok(reserve)
     }
 
+    /// Free space at which a full disk accepts new data again: an eighth above the reserve, for
+    /// hysteresis.
+    pub(crate) fn resume_bytes(&self) -> u64 {
+        self.reserve_bytes.saturating_add(self.reserve_bytes / 8)
+    }
+
     /// Measures the free disk space again.
     pub(crate) fn sample_free_space(&self) -> io::Result<()> {
         let free = self.space.free_bytes()?;
         self.free_bytes.store(free, Ordering::Relaxed);
-        // Hysteresis: the disk becomes full below the reserve, and recovers only an eighth above
-        // it.
         let limit = if self.is_below_reserve.load(Ordering::Relaxed) {
-            self.reserve_bytes.saturating_add(self.reserve_bytes / 8)
+            self.resume_bytes()
         } else {
             self.reserve_bytes
         };

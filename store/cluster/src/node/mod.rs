@@ -329,6 +329,7 @@ impl Node {
             node_id: self.node_id().0,
             disk_free_bytes: inner.reserve.free_bytes(),
             disk_reserve_bytes: inner.reserve.reserve_bytes(),
+            disk_resume_bytes: inner.reserve.resume_bytes(),
             disk_full: inner.reserve.is_full(),
             log_bytes: inner.log.store().map_or(0, |log| log.used_bytes()),
             garbage: inner.garbage.status(),

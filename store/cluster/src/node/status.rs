@@ -15,6 +15,9 @@ pub struct NodeStatus {
     pub disk_free_bytes: u64,
     /// Free space below which new data is refused.
     pub disk_reserve_bytes: u64,
+    /// Free space at which a full disk accepts new data again.
+    #[serde(default)]
+    pub disk_resume_bytes: u64,
     /// True if the node refuses new data because the disk is nearly full.
     pub disk_full: bool,
     /// Size of the shared log.

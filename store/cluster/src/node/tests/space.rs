@@ -88,6 +88,7 @@ async fn commands_are_refused_while_the_disk_is_full() {
     group.propose(command(1, b"before")).await.unwrap();
     free.store(1000, Ordering::Relaxed);
     eventually("the disk is seen to be full", || node.status().disk_full).await;
+    assert_eq!(node.status().disk_resume_bytes, 9 << 17);
     let refusal = GroupError::DiskFull {
         free_bytes: 1000,
         reserve_bytes: 1 << 20,
