@@ -153,7 +153,7 @@ pub(super) fn restore_own_policies(
     records.retain(|of| of.key.target.is_none() && kinds.contains(&of.key.kind));
     let mut notes = Vec::new();
     for PolicyRecord { key, value, .. } in records {
-        let what = describe(key.kind, &key.name, &[name]);
+        let what = describe(key.kind, &key.name, &value, &[name]);
         let item = item_name(&key);
         let policy = RestoredPolicy {
             kind: key.kind.0,
@@ -210,7 +210,7 @@ impl PolicyTransfer<'_> {
         // domain or account keeps that decision.
         is_recreated &= key.kind != PolicyKind::JOURNAL || parties[0].was_absent;
         let names: Vec<&str> = parties.iter().map(|party| party.name.as_str()).collect();
-        let what = describe(key.kind, &key.name, &names);
+        let what = describe(key.kind, &key.name, &record.value, &names);
         if is_recreated && self.restore.dry_run {
             self.report.notes.push(format!("Missing: {what}."));
             return Ok(());
@@ -318,7 +318,10 @@ fn item_name(key: &PolicyKey) -> String {
 }
 
 /// Describes a policy record, such as `send-as grant of info@example.org for ann@example.org`.
-fn describe(kind: PolicyKind, name: &str, subjects: &[&str]) -> String {
+fn describe(kind: PolicyKind, name: &str, value: &[u8], subjects: &[&str]) -> String {
+    // The record of a former address is named by a digest.
+    let address = (kind == PolicyKind::FORMER_ADDRESS).then(|| former_address(value));
+    let name = address.as_deref().unwrap_or(name);
     let kind = match kind {
         PolicyKind::RULE => "rule",
         PolicyKind::ALIAS_SENDERS => "sender restriction",
@@ -349,4 +352,24 @@ fn describe(kind: PolicyKind, name: &str, subjects: &[&str]) -> String {
     };
     let gap = if name.is_empty() { "" } else { " " };
     format!("{kind}{gap}{name} of {}", subjects.join(" for "))
+}
+
+/// Reads the address in a record's value; empty if that is unreadable.
+fn former_address(value: &[u8]) -> String {
+    let value: serde_json::Value = serde_json::from_slice(value).unwrap_or_default();
+    let address = serde_json::from_value::<Address>(value["address"].clone());
+    address.map(|it| it.to_string()).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn former_address_is_described_without_its_digest() {
+        let address = Address::parse("bob@a.test").unwrap();
+        let value = serde_json::to_vec(&serde_json::json!({ "address": address })).unwrap();
+        let text = describe(PolicyKind::FORMER_ADDRESS, "4191", &value, &["rob@a.test"]);
+        assert_eq!(text, "former address bob@a.test of rob@a.test");
+    }
 }

@@ -8,7 +8,7 @@ use mailrook_store_api::{
     guest_access::{is_reserved_name, owner_prefix, parse_shared_name},
     meta::PolicySubject,
     namespaces::BindingWindow,
-    restored_accounts::current_account,
+    restored_accounts::bound_account,
     shard::MailboxRef,
 };
 use mailrook_types::{MailboxId, MailboxName};
@@ -142,12 +142,10 @@ impl Attempt<'_> {
             let names = namespaces.recorded_names(directory, &owner).await?;
             bound = bound.or(names.and_then(|names| names.owner(written)));
         }
-        let Some((id, created)) = bound else {
+        let Some(bound) = bound else {
             return Ok(is_recorded.then(|| internal.to_string()));
         };
-        let owner = current_account(directory, id).await?;
-        // After a restore into another cluster, a stranger may have the ID.
-        let owner = owner.filter(|it| it.id != id || it.created == created);
+        let owner = bound_account(directory, bound).await?;
         let owner = owner.map(|it| it.address);
         if owner.as_ref() == Some(&address) || self.mailbox_id(&internal).await?.is_some() {
             return Ok(Some(internal.to_string()));

@@ -9,6 +9,7 @@ use mailrook_store_api::{
     meta::{PolicyKey, PolicyKind, PolicySubject},
     namespaces::{BindingWindow, ScriptNames},
     policies,
+    restored_accounts::bound_account,
 };
 use mailrook_types::{AccountId, Address, Feature, Timestamp};
 
@@ -143,12 +144,24 @@ impl SieveStore {
             }
             after.names.insert(name.clone(), is_shared);
         }
-        // Saving a script that contains an address means its present owner, if it has one.
-        after.owners = self.present_owners(&owner, &(&old | &new), &new).await?;
-        for (name, former) in before.owners {
-            match after.owners.get(&name).filter(|_| new.contains(&name)) {
-                Some(present) if *present != former => {
-                    warnings.push(warning(format!("{name:?} now means another account")));
+        // Only a name that the save adds means the present owner of its address.
+        let mut bound = self.present_owners(&owner, &old, &BTreeSet::new()).await?;
+        bound.extend(before.owners);
+        after.owners = self.present_owners(&owner, &new, &new).await?;
+        for (name, former) in bound {
+            match after.owners.get(&name).copied() {
+                Some(present) if present != former => {
+                    let meant = Box::pin(bound_account(directory, former)).await?;
+                    if meant.as_ref().is_some_and(|it| it.id == present.0) {
+                        // The same account, restored under a new ID.
+                        continue;
+                    }
+                    if old.contains(&name) {
+                        warnings.push(keeps_owner(&name, meant.is_some()));
+                        after.owners.insert(name, former);
+                    } else {
+                        warnings.push(warning(format!("{name:?} now means another account")));
+                    }
                 }
                 // A sweep keeps every entry, since a save records its names before its script.
                 None if text.is_empty() || old.contains(&name) => {
@@ -265,6 +278,18 @@ async fn names_in(texts: Vec<Vec<u8>>) -> Result<BTreeSet<String>, StoreError> {
     parsing
         .await
         .map_err(|error| StoreError::Internal(error.to_string()))
+}
+
+/// Omits the owner's new address, which the user may have no right to know.
+fn keeps_owner(name: &str, has_owner: bool) -> Diagnostic {
+    let meaning = match has_owner {
+        true => "still means the account that had this address before",
+        false => "gets no mail, because the account that it meant is removed or unknown",
+    };
+    warning(format!(
+        "{name:?} {meaning}; to mean the address's current owner, remove the name from all \
+         scripts, save them, and add it again"
+    ))
 }
 
 fn stays_personal(name: &str) -> Diagnostic {

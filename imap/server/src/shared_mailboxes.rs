@@ -12,6 +12,7 @@ pub(crate) use mailrook_store_api::guest_access::{
 use mailrook_store_api::{
     Mailstore, StoreError,
     guest_access::{RESERVED_NAME_TEXT, SharedByOwner, is_reserved_name, parse_shared_name},
+    mailbox_levels::check_new_levels,
     meta::{AccountRecord, PolicySubject},
     shard::{MailboxRef, MailboxStatus, SharedMailbox},
 };
@@ -165,6 +166,10 @@ impl ImapSession {
         name: &str,
     ) -> Result<MailboxTarget, CommandError> {
         let target = self.resolve_target(name).await?;
+        if let Err(text) = check_new_levels(&target.name) {
+            let reply = TaggedResponse::no(text);
+            return Err(reply.with_code(ImapResponseCode::Cannot).into());
+        }
         if self.has_sharing && is_reserved_name(&target.name) {
             let reply = TaggedResponse::no(RESERVED_NAME_TEXT);
             return Err(reply.with_code(ImapResponseCode::Cannot).into());

@@ -176,4 +176,6 @@ fn domain_restore_recreates_rules_before_accounts() {
     assert!(after.contains(grant), "{said}");
     let share = "Restored: share of INBOX of bob@a.test for staff@a.test";
     assert!(after.contains(share), "{said}");
+    assert!(said.contains("account bob@a.test as it was"), "{said}");
+    assert!(after.contains("\nTotal for a.test: "), "{said}");
 }

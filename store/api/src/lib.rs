@@ -32,6 +32,7 @@ mod error;
 pub mod guest_access;
 mod job_batches;
 mod mail_queue;
+pub mod mailbox_levels;
 mod mailbox_recreation;
 mod mailstore;
 pub mod message_scan;

@@ -4,7 +4,7 @@
 //! in the directory, and leads to a higher ID. A second setting leads back.
 
 use mailrook_meta::AccountRecord;
-use mailrook_types::AccountId;
+use mailrook_types::{AccountId, Timestamp};
 
 use crate::{
     AccountDirectory, StoreError,
@@ -17,6 +17,16 @@ pub async fn current_account(
     id: AccountId,
 ) -> Result<Option<Box<AccountRecord>>, StoreError> {
     Ok(follow(directory, id).await?.1)
+}
+
+/// Like [`current_account`], for an ID that was recorded with the account's creation time.
+pub async fn bound_account(
+    directory: &dyn AccountDirectory,
+    (id, created): (AccountId, Timestamp),
+) -> Result<Option<Box<AccountRecord>>, StoreError> {
+    let record = current_account(directory, id).await?;
+    // After a restore into another cluster, a stranger may have the ID.
+    Ok(record.filter(|it| it.id != id || it.created == created))
 }
 
 /// Links `removed`, and its earlier restores that were removed too, to `restored`.

@@ -521,5 +521,5 @@ async fn rename_binds_names_stored_after_a_sweep_in_a_mixed_cluster() {
         .record_names(PolicySubject::Account(ann), script)
         .await
         .unwrap();
-    assert!(format!("{warnings:?}").contains("now means another account"));
+    assert!(format!("{warnings:?}").contains("still means the account"));
 }

@@ -26,7 +26,8 @@ impl AccountReport {
         context.output.print(&reply, || {
             let notes: String = notes.iter().map(|note| format!("{note}\n")).collect();
             format!(
-                "Compared with the account as it was {}:\n{}\n{}\n{notes}{}",
+                "Compared with the account {} as it was {}:\n{}\n{}\n{notes}{}",
+                self.address,
                 source.target_time_text(),
                 self.table(),
                 self.summary(),

@@ -2,6 +2,7 @@
 //! cluster.
 
 use clap::Args;
+use mailrook_admin_api::counted;
 use mailrook_admin_cli::{CliError, Context};
 use mailrook_types::Domain;
 use serde_json::json;
@@ -66,7 +67,18 @@ pub(super) fn run(arguments: &DomainArguments, context: &Context) -> Result<(), 
             let reply = json!({ "domain": domain, "not_restored": losses });
             context.output.print(&reply, || losses.text());
         }
-        losses.check(result?, arguments.dry_run).and(searched)
+        let restored = result?;
+        if !context.output.is_json() {
+            let messages = counted(restored as u64, "message", "messages");
+            let state = if arguments.dry_run {
+                "to restore"
+            } else {
+                "restored"
+            };
+            let total = format!("\nTotal for {domain}: {messages} {state}.\n");
+            context.output.raw(&total);
+        }
+        losses.check(restored, arguments.dry_run).and(searched)
     });
     source.warn_of_damage(context);
     Ok(result?)

@@ -362,7 +362,7 @@ async fn webmail_rule_follows_its_folder_but_no_successor() {
 }
 
 #[tokio::test]
-async fn shared_name_follows_its_owner_until_it_is_saved_again() {
+async fn shared_name_follows_its_owner_until_it_is_added_again() {
     for written in [SHARED, "user.b.Archive"] {
         let rig = Rig::new().await;
         rig.publish("", false).await;
@@ -376,12 +376,17 @@ async fn shared_name_follows_its_owner_until_it_is_saved_again() {
         assert_eq!(rig.queued_for("c@example.test").await.len(), 1);
         rig.script(A, &script).await;
         rig.deliver(&rig.node(), &mail(2)).await;
+        assert_eq!(rig.queued_for(B).await.len(), 0);
+        assert_eq!(rig.queued_for("c@example.test").await.len(), 2);
+        rig.script(A, "keep;").await;
+        rig.script(A, &script).await;
+        rig.deliver(&rig.node(), &mail(3)).await;
         assert_eq!(rig.queued_for(B).await.len(), 1);
     }
 }
 
 #[tokio::test]
-async fn unbound_name_reaches_no_successor_until_it_is_saved_again() {
+async fn unbound_name_reaches_no_successor_until_it_is_added_again() {
     for sweep in ["never", "before the reuse", "after the reuse"] {
         let (rig, script) = (Rig::new().await, format!(r#"fileinto "{SHARED}";"#));
         rig.unbound_script(&script).await;
@@ -399,7 +404,31 @@ async fn unbound_name_reaches_no_successor_until_it_is_saved_again() {
         assert_eq!(rig.count(A, "INBOX").await, 2, "kept, with a notice");
         rig.script(A, &script).await;
         rig.deliver(&rig.node(), &mail(2)).await;
+        assert_eq!(rig.queued_for(B).await.len(), 0, "{sweep}");
+        rig.script(A, "keep;").await;
+        rig.script(A, &script).await;
+        rig.deliver(&rig.node(), &mail(3)).await;
         assert_eq!(rig.queued_for(B).await.len(), 1, "{sweep}");
+    }
+}
+
+#[tokio::test]
+async fn saving_gives_no_successor_the_name_of_a_removed_or_unrecorded_owner() {
+    for is_recorded in [true, false] {
+        let (rig, script) = (Rig::new().await, format!(r#"fileinto "{SHARED}";"#));
+        if is_recorded {
+            rig.script(A, &script).await;
+        } else {
+            rig.unbound_script(&script).await;
+        }
+        let remove = MetaCommand::RemoveAccount(address(B));
+        rig.cluster.command(remove).await.unwrap();
+        rig.add_account(B).await;
+        rig.share("lri").await;
+        rig.script(A, &script).await;
+        rig.deliver(&rig.node(), &mail(1)).await;
+        assert_eq!(rig.queued().await.len(), 0, "{is_recorded}");
+        assert_eq!(rig.count(A, "INBOX").await, 2, "kept, with a notice");
     }
 }
 

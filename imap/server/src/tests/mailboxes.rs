@@ -225,3 +225,31 @@ async fn unknown_is_not_absent() {
     rig.twin.set_reachable(true);
     client.play("C: a5 SELECT Sent\nS~ a5 OK ...").await;
 }
+
+#[tokio::test]
+async fn dot_levels_are_refused_only_in_new_names() {
+    let rig = Rig::new().await;
+    let mut sequence = rig.twin.open_operation_sequence().await.unwrap();
+    let create = AccountOperation::CreateMailbox(NewMailbox {
+        name: MailboxName::parse("..").unwrap(),
+        special_use: None,
+        subscribed: false,
+    });
+    let created = rig
+        .twin
+        .execute_operation(&mut sequence, rig.account, create);
+    created.await.unwrap().unwrap();
+    rig.logged_in()
+        .await
+        .play(
+            r#"C: a1 CREATE "./"
+               S: a1 NO [CANNOT] ...
+               C: a2 CREATE "a/../b"
+               S: a2 NO [CANNOT] ...
+               C: a3 RENAME ".." "..a/.b"
+               S: a3 OK ...
+               C: a4 RENAME "..a/.b" ".."
+               S: a4 NO [CANNOT] ..."#,
+        )
+        .await;
+}

@@ -15,6 +15,7 @@ use mailrook_jmap::{
 use mailrook_store_api::{
     MailstoreCalls, OperationTracker, SpecialUseChange,
     guest_access::{RESERVED_NAME_TEXT, is_reserved_name, owner_prefix},
+    mailbox_levels::check_new_levels,
     meta::PolicySubject,
     namespaces::NamespaceLayout,
     shard::{AccountOperationCall, account_operation},
@@ -207,6 +208,7 @@ impl MailboxSetter<'_> {
             }
         };
         let full = MailboxName::parse(&full).map_err(|error| wrong(&error))?;
+        check_new_levels(&full).map_err(|text| wrong(&text))?;
         if let Some(layout) = &self.layout {
             layout.check_new_name(&full).map_err(|text| wrong(&text))?;
         }

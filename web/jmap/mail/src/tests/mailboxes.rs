@@ -398,16 +398,18 @@ async fn roles_move_between_existing_mailboxes() {
 }
 
 #[tokio::test]
-async fn name_of_the_shared_namespace_is_refused() {
-    let rig = Rig::new().await;
-    let create = json!({"a": {"name": "Other Users"}, "b": {"name": "B"}});
-    let response = rig.call("Mailbox/set", json!({"create": create})).await;
-    let response = response.unwrap();
-    assert_eq!(response["notCreated"]["a"]["properties"], json!(["name"]));
-    let id = response["created"]["b"]["id"].as_str().unwrap();
-    let rename = json!({"update": {id: {"name": "Other Users"}}});
-    let response = rig.call("Mailbox/set", rename).await.unwrap();
-    assert_eq!(response["notUpdated"][id]["properties"], json!(["name"]));
+async fn reserved_names_are_refused() {
+    for reserved in ["Other Users", ".", ".."] {
+        let rig = Rig::new().await;
+        let create = json!({"a": {"name": reserved}, "b": {"name": "B"}});
+        let response = rig.call("Mailbox/set", json!({"create": create})).await;
+        let response = response.unwrap();
+        assert_eq!(response["notCreated"]["a"]["properties"], json!(["name"]));
+        let id = response["created"]["b"]["id"].as_str().unwrap();
+        let rename = json!({"update": {id: {"name": reserved}}});
+        let response = rig.call("Mailbox/set", rename).await.unwrap();
+        assert_eq!(response["notUpdated"][id]["properties"], json!(["name"]));
+    }
 }
 
 #[tokio::test]
