@@ -9,7 +9,7 @@ fn status_shows_the_budget_of_every_node() {
     let mut machines = Machines::new(3);
     for node in &mut machines.nodes {
         // A node with a variable keeps its user, so this test may read its environment.
-        node.environment.push(("TZ", "UTC"));
+        node.environment.push(("_RJEM_MALLOC_CONF", "zero:false"));
     }
     let small = &machines.nodes[1];
     small.configure("[memory]\nbudget = \"320MiB\"\n");
@@ -35,7 +35,10 @@ fn status_shows_the_budget_of_every_node() {
         "{status}"
     );
     let environment = fs::read(format!("/proc/{}/environ", status["pid"])).unwrap();
-    assert!(String::from_utf8_lossy(&environment).contains("narenas:1"));
+    let environment = String::from_utf8_lossy(&environment);
+    for expected in ["=narenas:1,", ",zero:false", "MALLOC_ARENA_MAX=1"] {
+        assert!(environment.contains(expected), "{expected}");
+    }
 
     let disk = |name: &str| status["node"][name].as_u64().unwrap();
     let reserve_min = (disk("disk_free_bytes") / 200).max(512 << 20);
