@@ -45,7 +45,8 @@ const FILL_SESSIONS: usize = 4;
 const DUPLICATES_PER_KILL_MAX: usize = 5;
 /// Time for the queue to drain after the last submission.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(180);
-const STORE_SETTINGS: &str = "erase_within = \"1h\"\nscrub_every = \"15m\"";
+const STORE_SETTINGS: &str =
+    "erase_within = \"1h\"\nscrub_every = \"15m\"\nscrub_rate_max = \"32MiB\"";
 /// The filter scores all mail, but neither delays it nor files it into Junk.
 const SETTINGS: &str = r#"
 [filter]

@@ -29,7 +29,7 @@ const CYCLE: [(&str, Step); 6] = [
     ("erase", |run, cluster, _| admin::erase(run, cluster)),
 ];
 
-/// Starts the steps in the first half of each cycle, since the last one needs the rest: an erasure
+/// Starts the steps in the first quarter of each cycle, since the last needs the rest: an erasure
 /// yields to users, on one node after another. Slow steps delay later ones, and can extend the run.
 pub(super) fn follow(run: &Run, cluster: &mut Cluster) {
     let (options, started) = (&run.options, Instant::now());
@@ -42,7 +42,7 @@ pub(super) fn follow(run: &Run, cluster: &mut Cluster) {
     };
     let steps = options.cycles * CYCLE.len();
     let period = options.duration / options.cycles as u32;
-    let slot = period / (2 * CYCLE.len() as u32);
+    let slot = period / (4 * CYCLE.len() as u32);
     for (index, (name, step)) in CYCLE.into_iter().cycle().take(steps).enumerate() {
         let (cycle, position) = (index / CYCLE.len(), index % CYCLE.len());
         let due = period * cycle as u32 + slot * position as u32 + slot / 4;
