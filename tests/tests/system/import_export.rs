@@ -7,7 +7,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use mailrook_tests::client::{Imap, Pop3, quoted};
+use mailrook_tests::client::{Imap, Pop3, Smtp, dot_stuffed, quoted};
 use mailrook_tests::harness::{Account, Node, mailrook_bin};
 use mailrook_tests::old_server::{OldServer, OldServerOptions, Software};
 use rand::rngs::StdRng;
@@ -430,6 +430,20 @@ fn import_trains_the_spam_filter_once_unless_told_not_to() {
     }
 }
 
+/// Mailbox name that would lead out of an export's directory.
+const ESCAPING_NAME: &str = "../../up";
+
+/// Creates that mailbox by a delivery, because IMAP refuses the name.
+fn create_escaping_mailbox(node: &Node, user: &str) {
+    let script = format!(r#"require ["fileinto", "mailbox"]; fileinto :create "{ESCAPING_NAME}";"#);
+    let (status, _, errors) = run(node, &["sieve", "put", user, "up", "--activate"], &script);
+    assert_eq!(status, 0, "{errors}");
+    let mut lmtp = Smtp::connect_lmtp(node.ports().lmtp).unwrap();
+    let message = dot_stuffed(b"Subject: up\r\n\r\ntext\r\n");
+    let replies = lmtp.lmtp_stuffed("a@example.org", &[user], &message);
+    assert!(replies.unwrap()[0].is_positive());
+}
+
 /// Fills an account with random mail, with gaps between its UIDs.
 fn fill(imap: &mut Imap, seed: u64, names: &[&str], keywords: usize, pieces: &[&str]) {
     let mut rng = StdRng::seed_from_u64(seed);
@@ -439,7 +453,7 @@ fn fill(imap: &mut Imap, seed: u64, names: &[&str], keywords: usize, pieces: &[&
         .chain((0..keywords).map(|n| format!("k{n}")))
         .collect();
     for name in names {
-        if *name != "INBOX" {
+        if !["INBOX", ESCAPING_NAME].contains(name) {
             imap.ok(&format!("CREATE {}", quoted(name))).unwrap();
         }
         if rng.random() {
@@ -516,7 +530,8 @@ fn export_then_import_changes_nothing() {
         ] {
             imap.ok(command).unwrap();
         }
-        let names = ["INBOX", "INBOX/a.b", "../../up", "&AOk-/cur", "Spam"];
+        create_escaping_mailbox(&node, &original.user);
+        let names = ["INBOX", "INBOX/a.b", ESCAPING_NAME, "&AOk-/cur", "Spam"];
         fill(
             &mut imap,
             seed,
