@@ -135,11 +135,15 @@ impl Attempt<'_> {
         }
         let (mut bound, mut is_recorded) = (None, true);
         for owner in self.script_owners(chain, index) {
-            if is_doubtful {
+            let mut names = namespaces.recorded_names(directory, &owner).await?;
+            let is_bound = names
+                .as_ref()
+                .is_some_and(|it| it.owners.contains_key(written));
+            if is_doubtful && !is_bound {
                 // The sweep may not have seen this script yet.
                 is_recorded &= self.record_earlier_names(&owner).await?;
+                names = namespaces.recorded_names(directory, &owner).await?;
             }
-            let names = namespaces.recorded_names(directory, &owner).await?;
             bound = bound.or(names.and_then(|names| names.owner(written)));
         }
         let Some(bound) = bound else {

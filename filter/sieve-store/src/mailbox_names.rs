@@ -6,7 +6,7 @@ use mailrook_sieve::written_mailboxes;
 use mailrook_store_api::{
     StoreError,
     guest_access::{OTHER_USERS, parse_shared_name},
-    meta::{PolicyKey, PolicyKind, PolicySubject},
+    meta::{MetaRefusal, PolicyKey, PolicyKind, PolicySubject},
     namespaces::{BindingWindow, ScriptNames},
     policies,
     restored_accounts::bound_account,
@@ -17,6 +17,13 @@ use crate::{Diagnostic, ScriptSelection, SieveError, SieveStore};
 
 /// Owner of a name whose meaning is unknown. No account has this ID, so the user keeps the mail.
 const NOBODY: (AccountId, Timestamp) = (AccountId(u64::MAX), Timestamp(0));
+
+/// Most bindings that a save keeps although no stored script has their name. Those of a concurrent
+/// save or restore look like that, because names are recorded before their script.
+const UNUSED_BINDINGS_MAX: usize = 200;
+
+/// Attempts at changing a record that others change too.
+const ATTEMPTS_MAX: usize = 8;
 
 impl SieveStore {
     /// Records the present meaning of the names in scripts that an earlier release saved.
@@ -31,9 +38,8 @@ impl SieveStore {
                 Err(SieveError::NoSuchAccount) => return Ok(()),
                 written => written?,
             };
-            let present = self
-                .present_owners(&owner, &written, &BTreeSet::new())
-                .await?;
+            let window = BindingWindow::read(&*self.directory).await?;
+            let present = self.present_owners(&owner, &written, window).await?;
             if present.keys().all(|name| recorded.owner(name).is_some()) {
                 return Ok(());
             }
@@ -58,17 +64,22 @@ impl SieveStore {
             return Ok(());
         }
         let existing = self.written_names(&owner).await?;
-        let key = PolicyKey::of(PolicyKind::SCRIPT_NAMES, owner.clone());
-        let (mut names, version) = match policies::get::<ScriptNames>(directory, key).await? {
-            Some(stored) => (stored.value, stored.version),
-            None => (self.namespaces.inherited_names(directory, &owner).await?, 0),
-        };
-        for (name, address) in addresses {
-            if !existing.contains(&name) && !has_variable(&address) {
-                names.owners.entry(name).or_insert(NOBODY);
+        for _ in 0..ATTEMPTS_MAX {
+            let (recorded, version) = self.get_names(&owner).await?;
+            let mut names = match recorded {
+                Some(recorded) => recorded,
+                None => self.namespaces.inherited_names(directory, &owner).await?,
+            };
+            for (name, address) in &addresses {
+                if !existing.contains(name) && !has_variable(address) {
+                    names.owners.entry(name.clone()).or_insert(NOBODY);
+                }
+            }
+            if self.put_names(owner.clone(), &names, version).await? {
+                return Ok(());
             }
         }
-        self.put_names(owner, &names, Some(version)).await
+        Err(contended())
     }
 
     /// Records the meaning of the names in `text`, which `owner` is about to store. A name that one
@@ -82,12 +93,23 @@ impl SieveStore {
         if !self.mailstore.has_feature(Feature::Policies).await? {
             return Ok(Vec::new());
         }
+        for _ in 0..ATTEMPTS_MAX {
+            if let Some(warnings) = Box::pin(self.try_record_names(owner.clone(), text)).await? {
+                return Ok(warnings);
+            }
+        }
+        Err(contended())
+    }
+
+    /// Returns `None` if the record changed meanwhile.
+    async fn try_record_names(
+        &self,
+        owner: PolicySubject,
+        text: &[u8],
+    ) -> Result<Option<Vec<Diagnostic>>, SieveError> {
         let directory = &*self.directory;
         let layout = self.namespaces.layout(directory, &owner).await?;
-        let key = PolicyKey::of(PolicyKind::SCRIPT_NAMES, owner.clone());
-        let stored = policies::get::<ScriptNames>(directory, key).await?;
-        let version = stored.as_ref().map_or(0, |it| it.version);
-        let recorded = stored.map(|it| it.value);
+        let (recorded, version) = self.get_names(&owner).await?;
         let mut before = match &recorded {
             Some(recorded) => recorded.clone(),
             None => self.namespaces.inherited_names(directory, &owner).await?,
@@ -95,7 +117,7 @@ impl SieveStore {
         let new = names_in(vec![text.to_vec()]).await?;
         let is_plain = !text.is_empty() && !new.iter().any(|name| name.starts_with(OTHER_USERS));
         if is_plain && layout.is_none() && before == ScriptNames::default() {
-            return Ok(Vec::new());
+            return Ok(Some(Vec::new()));
         }
         let old = names_in(self.texts_of(&owner).await?).await?;
         let mut personal = BTreeSet::new();
@@ -145,9 +167,12 @@ impl SieveStore {
             after.names.insert(name.clone(), is_shared);
         }
         // Only a name that the save adds means the present owner of its address.
-        let mut bound = self.present_owners(&owner, &old, &BTreeSet::new()).await?;
+        let window = BindingWindow::read(directory).await?;
+        let mut bound = self.present_owners(&owner, &old, window).await?;
         bound.extend(before.owners);
-        after.owners = self.present_owners(&owner, &new, &new).await?;
+        after.owners = self.present_owners(&owner, &new, None).await?;
+        let unused = bound.keys().filter(|name| !old.contains(*name)).count();
+        let keeps_unused = text.is_empty() || unused <= UNUSED_BINDINGS_MAX;
         for (name, former) in bound {
             match after.owners.get(&name).copied() {
                 Some(present) if present != former => {
@@ -163,8 +188,7 @@ impl SieveStore {
                         warnings.push(warning(format!("{name:?} now means another account")));
                     }
                 }
-                // A sweep keeps every entry, since a save records its names before its script.
-                None if text.is_empty() || old.contains(&name) => {
+                None if old.contains(&name) || (keeps_unused && !new.contains(&name)) => {
                     after.owners.insert(name, former);
                 }
                 _ => {}
@@ -174,23 +198,36 @@ impl SieveStore {
         let is_inherited =
             is_earlier && after.owners.is_empty() && after.names.values().all(|it| *it);
         if needs_record || (!is_inherited && after != recorded.unwrap_or_default()) {
-            self.put_names(owner, &after, text.is_empty().then_some(version))
-                .await?;
+            let is_stored = self.put_names(owner, &after, version).await?;
+            return Ok(is_stored.then_some(warnings));
         }
-        Ok(warnings)
+        Ok(Some(warnings))
     }
 
+    /// Reads the record with its version, which is 0 if there is none.
+    async fn get_names(
+        &self,
+        owner: &PolicySubject,
+    ) -> Result<(Option<ScriptNames>, u64), StoreError> {
+        let key = PolicyKey::of(PolicyKind::SCRIPT_NAMES, owner.clone());
+        let stored = policies::get::<ScriptNames>(&*self.directory, key).await?;
+        Ok(stored.map_or((None, 0), |it| (Some(it.value), it.version)))
+    }
+
+    /// Returns false if the record no longer has that version.
     async fn put_names(
         &self,
         owner: PolicySubject,
         names: &ScriptNames,
-        version_before: Option<u64>,
-    ) -> Result<(), SieveError> {
+        version: u64,
+    ) -> Result<bool, SieveError> {
         let mut put = policies::put(PolicyKey::of(PolicyKind::SCRIPT_NAMES, owner), names);
-        put.version_before = version_before;
-        let outcome = policies::change(&*self.directory, vec![put]).await?;
-        outcome.map_err(|refusal| SieveError::Refused(refusal.to_string()))?;
-        Ok(())
+        put.version_before = Some(version);
+        match policies::change(&*self.directory, vec![put]).await? {
+            Ok(_) => Ok(true),
+            Err(MetaRefusal::EpochChanged { .. }) => Ok(false),
+            Err(refusal) => Err(SieveError::Refused(refusal.to_string())),
+        }
     }
 
     /// Lists the mailbox names in the scripts of `owner`, as they are written.
@@ -202,21 +239,20 @@ impl SieveStore {
     }
 
     /// Looks up the accounts whose addresses are part of the names in the scripts of `owner`.
-    /// A doubtful name gets [`NOBODY`], unless it is being `saved` now.
+    /// A name that `window` makes doubtful gets [`NOBODY`].
     async fn present_owners(
         &self,
         owner: &PolicySubject,
         names: &BTreeSet<String>,
-        saved: &BTreeSet<String>,
+        window: Option<BindingWindow>,
     ) -> Result<BTreeMap<String, (AccountId, Timestamp)>, StoreError> {
         let (directory, mut owners) = (&*self.directory, BTreeMap::new());
-        let window = BindingWindow::read(directory).await?;
         for (name, address) in self.addresses_in(owner, names).await? {
             let record = directory.account_by_address(&address).await?;
             let is_doubtful = window
                 .as_ref()
                 .is_some_and(|it| it.is_doubtful(record.as_deref()));
-            if is_doubtful && !saved.contains(&name) && !has_variable(&address) {
+            if is_doubtful && !has_variable(&address) {
                 owners.insert(name, NOBODY);
             } else if let Some(record) = record {
                 owners.insert(name, (record.id, record.created));
@@ -260,6 +296,10 @@ impl SieveStore {
         let scripts = self.shared_scripts(domain).await?;
         Ok(scripts.into_iter().map(|script| script.text).collect())
     }
+}
+
+fn contended() -> SieveError {
+    StoreError::Unavailable("other sessions are changing these scripts".to_owned()).into()
 }
 
 /// True if the address is computed, and so means whoever has it at delivery.

@@ -459,6 +459,23 @@ async fn restored_name_reaches_only_a_recorded_owner() {
 }
 
 #[tokio::test]
+async fn concurrent_saves_keep_each_binding() {
+    let rig = Rig::new().await;
+    let owner = PolicySubject::Account(rig.id(A).await);
+    let names = ["1", "2", "3"].map(|suffix| format!("{SHARED}{suffix}"));
+    let saves = names.iter().map(async |name| {
+        let text = format!(r#"require "fileinto"; fileinto "{name}";"#);
+        rig.store.record_names(owner.clone(), text.as_bytes()).await
+    });
+    futures::future::try_join_all(saves).await.unwrap();
+    // None of those scripts is stored yet.
+    rig.script(A, "keep;").await;
+    let cache = NamespaceCache::default();
+    let recorded = cache.recorded_names(&rig.cluster, &owner).await.unwrap();
+    assert_eq!(Vec::from_iter(recorded.unwrap().owners.into_keys()), names);
+}
+
+#[tokio::test]
 async fn refused_record_fails_the_sweep_and_keeps_the_mail() {
     let rig = Rig::new().await;
     // These names do not fit into one policy record.
