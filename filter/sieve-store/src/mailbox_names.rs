@@ -18,10 +18,6 @@ use crate::{Diagnostic, ScriptSelection, SieveError, SieveStore};
 /// Owner of a name whose meaning is unknown. No account has this ID, so the user keeps the mail.
 const NOBODY: (AccountId, Timestamp) = (AccountId(u64::MAX), Timestamp(0));
 
-/// Most bindings that a save keeps although no stored script has their name. Those of a concurrent
-/// save or restore look like that, because names are recorded before their script.
-const UNUSED_BINDINGS_MAX: usize = 200;
-
 /// Attempts at changing a record that others change too.
 const ATTEMPTS_MAX: usize = 8;
 
@@ -52,16 +48,17 @@ impl SieveStore {
 
     /// Binds the unrecorded names that a restored script adds to [`NOBODY`], because their addresses
     /// may have changed owner since the backup. Removes no entry: other scripts may follow.
+    /// Returns the entries for [`Self::repair_names`].
     pub(crate) async fn record_restored_names(
         &self,
         account: AccountId,
         text: &[u8],
-    ) -> Result<(), SieveError> {
+    ) -> Result<ScriptNames, SieveError> {
         let (directory, owner) = (&*self.directory, PolicySubject::Account(account));
         let written = names_in(vec![text.to_vec()]).await?;
         let addresses = self.addresses_in(&owner, &written).await?;
         if addresses.is_empty() || !self.mailstore.has_feature(Feature::Policies).await? {
-            return Ok(());
+            return Ok(ScriptNames::default());
         }
         let existing = self.written_names(&owner).await?;
         for _ in 0..ATTEMPTS_MAX {
@@ -76,37 +73,80 @@ impl SieveStore {
                 }
             }
             if self.put_names(owner.clone(), &names, version).await? {
+                return Ok(names);
+            }
+        }
+        Err(contended())
+    }
+
+    /// Like [`Self::save_with_names`], but stores no script. With an empty `text`, only the stored
+    /// scripts are examined.
+    pub async fn record_names(
+        &self,
+        owner: PolicySubject,
+        text: &[u8],
+    ) -> Result<Vec<Diagnostic>, SieveError> {
+        let save = std::future::ready(Ok(()));
+        Ok(self.save_with_names(owner, text, save).await?.1)
+    }
+
+    /// Records the meaning of the names in `text`, and then lets `save` store it. A name that one of
+    /// the owner's scripts has already keeps its meaning. Returns a warning for each name that looks
+    /// shared but is personal.
+    pub async fn save_with_names<T>(
+        &self,
+        owner: PolicySubject,
+        text: &[u8],
+        save: impl Future<Output = Result<T, SieveError>>,
+    ) -> Result<(T, Vec<Diagnostic>), SieveError> {
+        if !self.mailstore.has_feature(Feature::Policies).await? {
+            return Ok((save.await?, Vec::new()));
+        }
+        for _ in 0..ATTEMPTS_MAX {
+            let recorded = Box::pin(self.try_record_names(owner.clone(), text)).await?;
+            if let Some((touched, warnings)) = recorded {
+                let saved = save.await;
+                let repaired = Box::pin(self.repair_names(owner, touched)).await;
+                let saved = saved?;
+                return repaired.map(|()| (saved, warnings));
+            }
+        }
+        Err(contended())
+    }
+
+    /// Puts back those of the `touched` entries that a stored script lacks. A save prunes the entries
+    /// of a concurrent one whose script is not stored yet. Both repair, so the later one notices.
+    pub(crate) async fn repair_names(
+        &self,
+        owner: PolicySubject,
+        mut touched: ScriptNames,
+    ) -> Result<(), SieveError> {
+        if touched.names.is_empty() && touched.owners.is_empty() {
+            return Ok(());
+        }
+        let written = self.written_names(&owner).await?;
+        touched.names.retain(|name, _| written.contains(name));
+        touched.owners.retain(|name, _| written.contains(name));
+        for _ in 0..ATTEMPTS_MAX {
+            let (Some(recorded), version) = self.get_names(&owner).await? else {
+                return Ok(());
+            };
+            let mut names = recorded.clone();
+            add_missing(&mut names, &touched, |_| true);
+            if names == recorded || self.put_names(owner.clone(), &names, version).await? {
                 return Ok(());
             }
         }
         Err(contended())
     }
 
-    /// Records the meaning of the names in `text`, which `owner` is about to store. A name that one
-    /// of the owner's scripts has already keeps its meaning. Returns a warning for each name that looks
-    /// shared but is personal. With an empty `text`, only the stored scripts are examined.
-    pub async fn record_names(
-        &self,
-        owner: PolicySubject,
-        text: &[u8],
-    ) -> Result<Vec<Diagnostic>, SieveError> {
-        if !self.mailstore.has_feature(Feature::Policies).await? {
-            return Ok(Vec::new());
-        }
-        for _ in 0..ATTEMPTS_MAX {
-            if let Some(warnings) = Box::pin(self.try_record_names(owner.clone(), text)).await? {
-                return Ok(warnings);
-            }
-        }
-        Err(contended())
-    }
-
-    /// Returns `None` if the record changed meanwhile.
+    /// Returns the entries of `text` together with the pruned ones, and the warnings. `None` if the
+    /// record changed meanwhile.
     async fn try_record_names(
         &self,
         owner: PolicySubject,
         text: &[u8],
-    ) -> Result<Option<Vec<Diagnostic>>, SieveError> {
+    ) -> Result<Option<(ScriptNames, Vec<Diagnostic>)>, SieveError> {
         let directory = &*self.directory;
         let layout = self.namespaces.layout(directory, &owner).await?;
         let (recorded, version) = self.get_names(&owner).await?;
@@ -117,7 +157,7 @@ impl SieveStore {
         let new = names_in(vec![text.to_vec()]).await?;
         let is_plain = !text.is_empty() && !new.iter().any(|name| name.starts_with(OTHER_USERS));
         if is_plain && layout.is_none() && before == ScriptNames::default() {
-            return Ok(Some(Vec::new()));
+            return Ok(Some((before, Vec::new())));
         }
         let old = names_in(self.texts_of(&owner).await?).await?;
         let mut personal = BTreeSet::new();
@@ -171,8 +211,6 @@ impl SieveStore {
         let mut bound = self.present_owners(&owner, &old, window).await?;
         bound.extend(before.owners);
         after.owners = self.present_owners(&owner, &new, None).await?;
-        let unused = bound.keys().filter(|name| !old.contains(*name)).count();
-        let keeps_unused = text.is_empty() || unused <= UNUSED_BINDINGS_MAX;
         for (name, former) in bound {
             match after.owners.get(&name).copied() {
                 Some(present) if present != former => {
@@ -188,20 +226,28 @@ impl SieveStore {
                         warnings.push(warning(format!("{name:?} now means another account")));
                     }
                 }
-                None if old.contains(&name) || (keeps_unused && !new.contains(&name)) => {
+                // A sweep keeps every entry, since a save records its names before its script.
+                None if text.is_empty() || old.contains(&name) => {
                     after.owners.insert(name, former);
                 }
                 _ => {}
             }
+        }
+        let mut touched = ScriptNames::default();
+        add_missing(&mut touched, &after, |name| new.contains(name));
+        if let Some(recorded) = &recorded {
+            add_missing(&mut touched, recorded, |name| {
+                !old.contains(name) && !new.contains(name)
+            });
         }
         let is_earlier = text.is_empty() && recorded.is_none();
         let is_inherited =
             is_earlier && after.owners.is_empty() && after.names.values().all(|it| *it);
         if needs_record || (!is_inherited && after != recorded.unwrap_or_default()) {
             let is_stored = self.put_names(owner, &after, version).await?;
-            return Ok(is_stored.then_some(warnings));
+            return Ok(is_stored.then_some((touched, warnings)));
         }
-        Ok(Some(warnings))
+        Ok(Some((touched, warnings)))
     }
 
     /// Reads the record with its version, which is 0 if there is none.
@@ -295,6 +341,16 @@ impl SieveStore {
         };
         let scripts = self.shared_scripts(domain).await?;
         Ok(scripts.into_iter().map(|script| script.text).collect())
+    }
+}
+
+/// Copies the selected entries that `target` lacks.
+fn add_missing(target: &mut ScriptNames, source: &ScriptNames, is_selected: impl Fn(&str) -> bool) {
+    for (name, is_shared) in source.names.iter().filter(|it| is_selected(it.0)) {
+        target.names.entry(name.clone()).or_insert(*is_shared);
+    }
+    for (name, owner) in source.owners.iter().filter(|it| is_selected(it.0)) {
+        target.owners.entry(name.clone()).or_insert(*owner);
     }
 }
 

@@ -1,7 +1,10 @@
 //! Restore of an account's data from a backup. The data was valid when it was saved, so it is not
 //! checked against the current configuration and addresses; delivery enforces those.
 
-use mailrook_store_api::shard::{ScriptText, SieveChange, limits::SCRIPTS_MAX};
+use mailrook_store_api::{
+    meta::PolicySubject,
+    shard::{ScriptText, SieveChange, limits::SCRIPTS_MAX},
+};
 use mailrook_types::AccountId;
 
 use crate::{Forwarding, SieveError, SieveStore, check_script_name};
@@ -18,7 +21,7 @@ impl SieveStore {
         let saved_len = text.len();
         let text = self.drop_stale_folder_ids(account, text).await?;
         let is_edited = text.len() != saved_len;
-        Box::pin(self.record_restored_names(account, &text)).await?;
+        let names = Box::pin(self.record_restored_names(account, &text)).await?;
         let change = SieveChange::Put {
             name: name.to_owned(),
             text: ScriptText::Inline(text),
@@ -28,7 +31,8 @@ impl SieveStore {
         match self.change(account, change, None).await {
             // A repeated restore does not recognise the edited script by its digest.
             Err(SieveError::AlreadyExists(_)) if is_edited => Ok(()),
-            result => result.map(drop),
+            Err(error) => Err(error),
+            Ok(_) => Box::pin(self.repair_names(PolicySubject::Account(account), names)).await,
         }
     }
 

@@ -75,8 +75,8 @@ impl SieveStore {
         let owner = domain
             .cloned()
             .map_or(PolicySubject::Site, PolicySubject::Domain);
-        warnings.extend(self.record_names(owner, text).await?);
-        self.write_shared(domain, name, Some(text.to_vec())).await?;
+        let save = Box::pin(self.write_shared(domain, name, Some(text.to_vec())));
+        warnings.extend(self.save_with_names(owner, text, save).await?.1);
         Ok(warnings)
     }
 

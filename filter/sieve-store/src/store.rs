@@ -214,26 +214,23 @@ impl SieveStore {
         if_in_state: Option<u64>,
     ) -> Result<SavedScript, SieveError> {
         name.map_or(Ok(()), check_script_name)?;
-        let warnings = match text {
-            Some(text) => {
-                let stored = ScriptSelection::One(script.clone());
-                let mut warnings = self
-                    .check_script(account, text, stored, BadTarget::Refuse)
-                    .await?;
-                warnings.extend(
-                    self.record_names(PolicySubject::Account(account), text)
-                        .await?,
-                );
-                warnings
-            }
-            None => Vec::new(),
-        };
+        let stored = ScriptSelection::One(script.clone());
         let change = SieveChange::Update {
             script,
             name: name.map(str::to_owned),
             text: text.map(|text| ScriptText::Inline(text.to_vec())),
         };
-        saved(self.change(account, change, if_in_state).await?, warnings)
+        let save = Box::pin(self.change(account, change, if_in_state));
+        let Some(text) = text else {
+            return saved(save.await?, Vec::new());
+        };
+        let mut warnings = self
+            .check_script(account, text, stored, BadTarget::Refuse)
+            .await?;
+        let owner = PolicySubject::Account(account);
+        let (changed, name_warnings) = self.save_with_names(owner, text, save).await?;
+        warnings.extend(name_warnings);
+        saved(changed, warnings)
     }
 
     /// Renames a script. An active one stays active (RFC 5804 §2.11.1).
@@ -286,17 +283,17 @@ impl SieveStore {
             false => BadTarget::Refuse,
         };
         let mut warnings = self.check_script(account, text, stored, bad_target).await?;
-        warnings.extend(
-            self.record_names(PolicySubject::Account(account), text)
-                .await?,
-        );
         let change = SieveChange::Put {
             name: name.to_owned(),
             text: ScriptText::Inline(text.to_vec()),
             may_replace,
             scripts_max: u32::try_from(self.config.scripts_max).unwrap_or(u32::MAX),
         };
-        saved(self.change(account, change, if_in_state).await?, warnings)
+        let save = Box::pin(self.change(account, change, if_in_state));
+        let owner = PolicySubject::Account(account);
+        let (changed, name_warnings) = self.save_with_names(owner, text, save).await?;
+        warnings.extend(name_warnings);
+        saved(changed, warnings)
     }
 
     pub(crate) async fn change(

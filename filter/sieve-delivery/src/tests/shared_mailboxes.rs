@@ -89,6 +89,11 @@ impl Rig {
             .await
             .unwrap();
         self.cluster.advance_log_time(Duration::from_secs(1));
+        self.store_text(text).await;
+    }
+
+    /// Stores and activates a script of `A`, and leaves the record of names alone.
+    async fn store_text(&self, text: &str) {
         let account = self.id(A).await;
         let text = format!(r#"require ["fileinto", "variables"]; {text}"#);
         let change = SieveChange::Put {
@@ -459,20 +464,36 @@ async fn restored_name_reaches_only_a_recorded_owner() {
 }
 
 #[tokio::test]
-async fn concurrent_saves_keep_each_binding() {
-    let rig = Rig::new().await;
-    let owner = PolicySubject::Account(rig.id(A).await);
-    let names = ["1", "2", "3"].map(|suffix| format!("{SHARED}{suffix}"));
-    let saves = names.iter().map(async |name| {
-        let text = format!(r#"require "fileinto"; fileinto "{name}";"#);
-        rig.store.record_names(owner.clone(), text.as_bytes()).await
-    });
-    futures::future::try_join_all(saves).await.unwrap();
-    // None of those scripts is stored yet.
-    rig.script(A, "keep;").await;
-    let cache = NamespaceCache::default();
-    let recorded = cache.recorded_names(&rig.cluster, &owner).await.unwrap();
-    assert_eq!(Vec::from_iter(recorded.unwrap().owners.into_keys()), names);
+async fn concurrent_save_drops_no_binding() {
+    for (written, is_pruner_last) in [SHARED, "user.b.Archive"]
+        .into_iter()
+        .flat_map(|name| [(name, false), (name, true)])
+    {
+        let rig = Rig::new().await;
+        rig.publish("", false).await;
+        rig.share("lri").await;
+        let owner = PolicySubject::Account(rig.id(A).await);
+        let script = format!(r#"fileinto "{written}";"#);
+        let text = format!(r#"require "fileinto"; {script}"#);
+        let mut last = text.as_bytes();
+        if is_pruner_last {
+            rig.store.record_names(owner.clone(), last).await.unwrap();
+            last = b"keep;";
+        }
+        let meanwhile = Box::pin(async {
+            rig.store.record_names(owner.clone(), b"keep;").await?;
+            rig.store_text(&script).await;
+            Ok(())
+        });
+        let saved = rig.store.save_with_names(owner.clone(), last, meanwhile);
+        saved.await.unwrap();
+        rig.rename_b().await;
+        rig.add_account(B).await;
+        rig.share("lri").await;
+        rig.deliver(&rig.node(), &mail(1)).await;
+        let queued = rig.queued_for("c@example.test").await;
+        assert_eq!(queued.len(), 1, "{written}, {is_pruner_last}");
+    }
 }
 
 #[tokio::test]
