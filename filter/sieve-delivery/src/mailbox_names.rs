@@ -133,7 +133,7 @@ impl Attempt<'_> {
             let present = directory.account_by_address(&address).await?;
             is_doubtful = window.is_doubtful(present.as_deref());
         }
-        let (mut bound, mut is_recorded) = (None, true);
+        let (mut records, mut is_recorded) = (Vec::new(), true);
         for owner in self.script_owners(chain, index) {
             let mut names = namespaces.recorded_names(directory, &owner).await?;
             let is_bound = names
@@ -144,9 +144,9 @@ impl Attempt<'_> {
                 is_recorded &= self.record_earlier_names(&owner).await?;
                 names = namespaces.recorded_names(directory, &owner).await?;
             }
-            bound = bound.or(names.and_then(|names| names.owner(written)));
+            records.extend(names.map(|names| (owner, names)));
         }
-        let Some(bound) = bound else {
+        let Some(bound) = records.iter().find_map(|it| it.1.owner(written)) else {
             return Ok(is_recorded.then(|| internal.to_string()));
         };
         let owner = bound_account(directory, bound).await?;
@@ -154,7 +154,21 @@ impl Attempt<'_> {
         if owner.as_ref() == Some(&address) || self.mailbox_id(&internal).await?.is_some() {
             return Ok(Some(internal.to_string()));
         }
-        Ok(owner.map(|owner| format!("{}{mailbox}", owner_prefix(&owner))))
+        let Some(owner) = owner else {
+            return Ok(None);
+        };
+        // An entry outlives its name until the next save, and must not divert a computed name.
+        let store = &self.service.dependencies.store;
+        for (script_owner, mut names) in records {
+            let used = Box::pin(store.written_names(&script_owner))
+                .await
+                .map_err(|error| StoreError::Unavailable(error.to_string()))?;
+            names.owners.retain(|name, _| used.contains(name));
+            if names.owner(written) == Some(bound) {
+                return Ok(Some(format!("{}{mailbox}", owner_prefix(&owner))));
+            }
+        }
+        Ok(None)
     }
 
     /// Returns false if the directory refuses the record. That may last, so it defers no mail.

@@ -48,35 +48,29 @@ impl SieveStore {
 
     /// Binds the unrecorded names that a restored script adds to [`NOBODY`], because their addresses
     /// may have changed owner since the backup. Removes no entry: other scripts may follow.
-    /// Returns the entries for [`Self::repair_names`].
+    /// Returns the entries for [`Self::confirm_names`].
     pub(crate) async fn record_restored_names(
         &self,
         account: AccountId,
         text: &[u8],
     ) -> Result<ScriptNames, SieveError> {
-        let (directory, owner) = (&*self.directory, PolicySubject::Account(account));
+        let owner = PolicySubject::Account(account);
         let written = names_in(vec![text.to_vec()]).await?;
         let addresses = self.addresses_in(&owner, &written).await?;
         if addresses.is_empty() || !self.mailstore.has_feature(Feature::Policies).await? {
             return Ok(ScriptNames::default());
         }
         let existing = self.written_names(&owner).await?;
-        for _ in 0..ATTEMPTS_MAX {
-            let (recorded, version) = self.get_names(&owner).await?;
-            let mut names = match recorded {
-                Some(recorded) => recorded,
-                None => self.namespaces.inherited_names(directory, &owner).await?,
-            };
-            for (name, address) in &addresses {
-                if !existing.contains(name) && !has_variable(address) {
-                    names.owners.entry(name.clone()).or_insert(NOBODY);
-                }
-            }
-            if self.put_names(owner.clone(), &names, version).await? {
-                return Ok(names);
+        let mut unknown = ScriptNames::default();
+        for (name, address) in addresses {
+            if !existing.contains(&name) && !has_variable(&address) {
+                unknown.owners.insert(name, NOBODY);
             }
         }
-        Err(contended())
+        let recorded = self.add_names(owner, &unknown).await?;
+        let mut used = ScriptNames::default();
+        add_missing(&mut used, &recorded, |name| written.contains(name));
+        Ok(used)
     }
 
     /// Like [`Self::save_with_names`], but stores no script. With an empty `text`, only the stored
@@ -104,44 +98,53 @@ impl SieveStore {
         }
         for _ in 0..ATTEMPTS_MAX {
             let recorded = Box::pin(self.try_record_names(owner.clone(), text)).await?;
-            if let Some((touched, warnings)) = recorded {
+            if let Some((used, warnings)) = recorded {
                 let saved = save.await;
-                let repaired = Box::pin(self.repair_names(owner, touched)).await;
+                // A failed save may still have stored the script.
+                let confirmed = Box::pin(self.confirm_names(owner, &used)).await;
                 let saved = saved?;
-                return repaired.map(|()| (saved, warnings));
+                return confirmed.map(|()| (saved, warnings));
             }
         }
         Err(contended())
     }
 
-    /// Puts back those of the `touched` entries that a stored script lacks. A save prunes the entries
-    /// of a concurrent one whose script is not stored yet. Both repair, so the later one notices.
-    pub(crate) async fn repair_names(
+    /// Writes the entries of a script again once it is stored, because a concurrent save that has
+    /// not seen the script prunes them. If that save writes later, the new version makes it retry.
+    pub(crate) async fn confirm_names(
         &self,
         owner: PolicySubject,
-        mut touched: ScriptNames,
+        used: &ScriptNames,
     ) -> Result<(), SieveError> {
-        if touched.names.is_empty() && touched.owners.is_empty() {
+        if used.names.is_empty() && used.owners.is_empty() {
             return Ok(());
         }
-        let written = self.written_names(&owner).await?;
-        touched.names.retain(|name, _| written.contains(name));
-        touched.owners.retain(|name, _| written.contains(name));
+        self.add_names(owner, used).await.map(drop)
+    }
+
+    /// Adds the entries that the record lacks, and returns it. It gets a new version in any case.
+    async fn add_names(
+        &self,
+        owner: PolicySubject,
+        entries: &ScriptNames,
+    ) -> Result<ScriptNames, SieveError> {
+        let directory = &*self.directory;
         for _ in 0..ATTEMPTS_MAX {
-            let (Some(recorded), version) = self.get_names(&owner).await? else {
-                return Ok(());
+            let (recorded, version) = self.get_names(&owner).await?;
+            let mut names = match recorded {
+                Some(recorded) => recorded,
+                None => self.namespaces.inherited_names(directory, &owner).await?,
             };
-            let mut names = recorded.clone();
-            add_missing(&mut names, &touched, |_| true);
-            if names == recorded || self.put_names(owner.clone(), &names, version).await? {
-                return Ok(());
+            add_missing(&mut names, entries, |_| true);
+            names.replaced_version = Some(version);
+            if self.put_names(owner.clone(), &names, version).await? {
+                return Ok(names);
             }
         }
         Err(contended())
     }
 
-    /// Returns the entries of `text` together with the pruned ones, and the warnings. `None` if the
-    /// record changed meanwhile.
+    /// Returns the entries of `text`, and the warnings. `None` if the record changed meanwhile.
     async fn try_record_names(
         &self,
         owner: PolicySubject,
@@ -233,21 +236,16 @@ impl SieveStore {
                 _ => {}
             }
         }
-        let mut touched = ScriptNames::default();
-        add_missing(&mut touched, &after, |name| new.contains(name));
-        if let Some(recorded) = &recorded {
-            add_missing(&mut touched, recorded, |name| {
-                !old.contains(name) && !new.contains(name)
-            });
-        }
+        let mut used = ScriptNames::default();
+        add_missing(&mut used, &after, |name| new.contains(name));
         let is_earlier = text.is_empty() && recorded.is_none();
         let is_inherited =
             is_earlier && after.owners.is_empty() && after.names.values().all(|it| *it);
         if needs_record || (!is_inherited && after != recorded.unwrap_or_default()) {
             let is_stored = self.put_names(owner, &after, version).await?;
-            return Ok(is_stored.then_some((touched, warnings)));
+            return Ok(is_stored.then_some((used, warnings)));
         }
-        Ok(Some((touched, warnings)))
+        Ok(Some((used, warnings)))
     }
 
     /// Reads the record with its version, which is 0 if there is none.
@@ -257,7 +255,10 @@ impl SieveStore {
     ) -> Result<(Option<ScriptNames>, u64), StoreError> {
         let key = PolicyKey::of(PolicyKind::SCRIPT_NAMES, owner.clone());
         let stored = policies::get::<ScriptNames>(&*self.directory, key).await?;
-        Ok(stored.map_or((None, 0), |it| (Some(it.value), it.version)))
+        Ok(stored.map_or((None, 0), |mut it| {
+            it.value.replaced_version = None;
+            (Some(it.value), it.version)
+        }))
     }
 
     /// Returns false if the record no longer has that version.

@@ -28,11 +28,12 @@ impl SieveStore {
             may_replace: false,
             scripts_max: SCRIPTS_MAX,
         };
-        match self.change(account, change, None).await {
+        let stored = self.change(account, change, None).await;
+        let confirmed = Box::pin(self.confirm_names(PolicySubject::Account(account), &names)).await;
+        match stored {
             // A repeated restore does not recognise the edited script by its digest.
-            Err(SieveError::AlreadyExists(_)) if is_edited => Ok(()),
-            Err(error) => Err(error),
-            Ok(_) => Box::pin(self.repair_names(PolicySubject::Account(account), names)).await,
+            Err(SieveError::AlreadyExists(_)) if is_edited => confirmed,
+            stored => stored.and(confirmed),
         }
     }
 

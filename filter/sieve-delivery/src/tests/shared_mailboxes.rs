@@ -6,7 +6,7 @@ use mailrook_sieve_store::ScriptRef;
 use mailrook_store_api::{
     AccountDirectory, MailstoreCalls,
     meta::{MetaCommand, PolicyKey, PolicyKind, PolicySubject},
-    namespaces::{BindingWindow, NamespaceCache, NamespaceLayout, NamespacePolicy},
+    namespaces::{BindingWindow, NamespaceCache, NamespaceLayout, NamespacePolicy, ScriptNames},
     policies,
     shard::{
         AccountOperationCall, AclGrantee, DirectFiling, LocalTarget, MailboxRef, NewMailbox,
@@ -475,18 +475,23 @@ async fn concurrent_save_drops_no_binding() {
         let owner = PolicySubject::Account(rig.id(A).await);
         let script = format!(r#"fileinto "{written}";"#);
         let text = format!(r#"require "fileinto"; {script}"#);
-        let mut last = text.as_bytes();
-        if is_pruner_last {
-            rig.store.record_names(owner.clone(), last).await.unwrap();
-            last = b"keep;";
-        }
+        let key = PolicyKey::of(PolicyKind::SCRIPT_NAMES, owner.clone());
         let meanwhile = Box::pin(async {
-            rig.store.record_names(owner.clone(), b"keep;").await?;
+            if !is_pruner_last {
+                rig.store.record_names(owner.clone(), b"keep;").await?;
+            }
+            let read = policies::get::<ScriptNames>(&rig.cluster, key.clone()).await?;
             rig.store_text(&script).await;
-            Ok(())
+            Ok(read.unwrap().version)
         });
-        let saved = rig.store.save_with_names(owner.clone(), last, meanwhile);
-        saved.await.unwrap();
+        let saved = rig
+            .store
+            .save_with_names(owner.clone(), text.as_bytes(), meanwhile);
+        // The write of a save that has read the record before the script was stored.
+        let mut prune = policies::put(key.clone(), &ScriptNames::default());
+        prune.version_before = Some(saved.await.unwrap().0);
+        let pruned = policies::change(&rig.cluster, vec![prune]).await.unwrap();
+        assert!(pruned.is_err(), "{written}, {is_pruner_last}");
         rig.rename_b().await;
         rig.add_account(B).await;
         rig.share("lri").await;
@@ -494,6 +499,25 @@ async fn concurrent_save_drops_no_binding() {
         let queued = rig.queued_for("c@example.test").await;
         assert_eq!(queued.len(), 1, "{written}, {is_pruner_last}");
     }
+}
+
+#[tokio::test]
+async fn removed_name_diverts_no_computed_one() {
+    let rig = Rig::new().await;
+    rig.share("lri").await;
+    rig.script(A, &format!(r#"fileinto "{SHARED}";"#)).await;
+    let computed = r#"require "variables"; set "user" "b";
+        fileinto "Other Users/${user}@example.test/Archive";"#;
+    rig.script(A, computed).await;
+    rig.rename_b().await;
+    rig.add_account(B).await;
+    rig.share("lri").await;
+    rig.deliver(&rig.node(), &mail(1)).await;
+    assert_eq!(rig.queued().await.len(), 0);
+    assert_eq!(rig.count(A, "INBOX").await, 2, "kept, with a notice");
+    rig.script(A, computed).await;
+    rig.deliver(&rig.node(), &mail(2)).await;
+    assert_eq!(rig.queued_for(B).await.len(), 1);
 }
 
 #[tokio::test]

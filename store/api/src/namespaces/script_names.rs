@@ -33,6 +33,9 @@ pub struct ScriptNames {
     /// Such names that may have reached a public folder, and are personal now.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unpinned: BTreeSet<String>,
+    /// Version that this record replaced. It forces a new version, which an equal value would not get.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced_version: Option<u64>,
 }
 
 impl Policy for ScriptNames {
