@@ -108,7 +108,7 @@ accounts: how much longer each takes when everything is ten times as large.
 `soak` runs three nodes with --megabytes of mail (3,000) for --minutes (90), through --cycles (4) of moves, a kill, a backup, a replacement,
 a scrub and an erasure. Its --accounts (60) share a --rate of operations per second (20), none of which may take longer than --stall (30).
 `upkeep` measures scrub, erasure and rebuild of one shard with --megabytes (30,000); with --no-index-wait, while it is still being indexed.
-Both limit each node to --limit (1,024), give up a wait after --timeout (20 and 120), stop before less than --keep-free (15) is left in TMPDIR,
+Both limit each node to --limit (1,024), give up a wait after --timeout (30 and 120), stop before less than --keep-free (15) is left in TMPDIR,
 and write samples, a plot and logs to --out (a new directory in TMPDIR).
 `gc` measures deliveries while three nodes with so much mail (1,000 MB) erase a tenth of it, beside those before and after (1 round).
 `start-up` measures the start of a node and its memory with so much mail (5,000 MB), and with a tenth of it.

@@ -36,7 +36,7 @@ impl Options {
             },
             limit_bytes: 1 << 30,
             keep_free_bytes: 15_000_000_000,
-            timeout: minutes(if is_soak { 20 } else { 120 }),
+            timeout: minutes(if is_soak { 30 } else { 120 }),
             out: env::temp_dir().join(format!("mailrook-{command}-{}", process::id())),
             duration: minutes(90),
             cycles: 4,

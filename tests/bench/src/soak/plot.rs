@@ -8,6 +8,8 @@ use super::recorder::{Event, LATENCY_MAX, LATENCY_MEDIAN, Record, Series};
 const WIDTH: f64 = 1_100.0;
 const HEIGHT: f64 = 160.0;
 const MARGIN: f64 = 60.0;
+/// Least distance between the labels of two events.
+const LABEL_PITCH: f64 = 13.0;
 /// Divisions of each axis.
 const TICKS: u32 = 5;
 
@@ -20,6 +22,7 @@ pub(super) fn svg(record: &Record, seconds: f64) -> String {
         WIDTH + 3.0 * MARGIN,
         panels_height + 2.0 * MARGIN
     );
+    let mut label_x = f64::MIN;
     for Event {
         name,
         start,
@@ -31,10 +34,12 @@ pub(super) fn svg(record: &Record, seconds: f64) -> String {
             start / seconds * WIDTH,
             (end - start) / seconds * WIDTH + 1.0,
         );
+        label_x = x.max(label_x + LABEL_PITCH);
+        let shift = label_x - x;
         let colour = if *is_ok { "black" } else { "red" };
         let _ = writeln!(
             svg,
-            "<g transform='translate({x:.1})' fill='{colour}'><text transform='rotate(-60)'>{name}</text>\
+            "<g transform='translate({x:.1})' fill='{colour}'><text transform='translate({shift:.1}) rotate(-60)'>{name}</text>\
              <rect width='{width:.1}' height='{panels_height}' opacity='0.07'/></g>"
         );
     }
