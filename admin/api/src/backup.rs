@@ -85,7 +85,7 @@ pub struct BackupSnapshot {
     pub id: String,
     /// Point in time up to which the snapshot is complete (RFC 3339).
     pub time: String,
-    /// Total size of the data that the snapshot references.
+    /// Size of the snapshot's data, without the bodies that an earlier snapshot stored.
     pub bytes: u64,
     /// Size of the data that this snapshot added to the repository.
     pub new_bytes: u64,
