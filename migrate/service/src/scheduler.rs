@@ -340,16 +340,18 @@ async fn find_leftovers(
 ) -> Result<BTreeMap<AccountId, String>, StoreError> {
     let mut found = BTreeMap::new();
     for record in records.iter().filter(|record| record.has_ended()) {
-        let Some(problem) = record.leftovers_problem() else {
+        if !record.has_leftovers() {
             continue;
-        };
-        if service
-            .directory
-            .account_by_id(record.account)
-            .await?
-            .is_some()
-        {
-            found.insert(record.account, problem);
+        }
+        if let Some(account) = service.directory.account_by_id(record.account).await? {
+            // The problem quotes a command, and the recorded address may have a new owner.
+            let mut record = record.clone();
+            record.user = account.address.clone();
+            found.extend(
+                record
+                    .leftovers_problem()
+                    .map(|problem| (record.account, problem)),
+            );
         } else {
             service.table.remove(record.account).await?;
         }
