@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use mailrook_imap_client::AclEntry;
 use mailrook_migrate_mailbox::{Folder, Grantee};
 use mailrook_store_api::{guest_access::parse_shared_name, namespaces::PUBLIC_FOLDERS};
-use mailrook_types::{Address, MailboxName, Rights, RightsUpdate};
+use mailrook_types::{Address, MailboxName, Rights, RightsUpdate, Uid};
 
 use crate::{
     SyncError, SyncItem,
@@ -192,6 +192,13 @@ impl Pass<'_> {
 
     /// Ends the read access that was revoked here, before the old server's folder gets new mail.
     pub async fn return_revocations(&mut self, at: usize, folder: &Folder) -> Result<(), Fault> {
+        let link = &self.checkpoint.links[at];
+        // A link that was made after the cutover has no record of the old server's readers.
+        if link.acl.is_none() && link.shared_below == Uid::MIN {
+            let source = link.source.clone();
+            self.revoke_inherited_acl(&source, true).await?;
+            self.checkpoint.links[at].acl = Some(Vec::new());
+        }
         let owner = self.users().await?.owner;
         let is_revocation = |rights: Rights| !rights.exposes_mail();
         self.return_acl(at, folder, &owner, is_revocation).await

@@ -176,15 +176,13 @@ impl Pass<'_> {
             }
         }
         let status = self.remote.status(&source).await?;
-        // An empty folder may stem from an interrupted rollback.
-        if !exists || status.messages == Some(0) {
-            self.revoke_inherited_acl(&source, exists).await?;
-        }
+        self.revoke_inherited_acl(&source, exists).await?;
         let validity = status
             .uid_validity
             .ok_or_else(|| Fault::Item("the old server reports no UIDVALIDITY".to_owned()))?;
         let link = Link::new(source, validity, folder.name.clone(), Some(folder.id));
-        self.checkpoint.links.push(link);
+        let acl = Some(Vec::new());
+        self.checkpoint.links.push(Link { acl, ..link });
         Ok(())
     }
 

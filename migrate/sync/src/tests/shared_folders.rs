@@ -231,6 +231,28 @@ async fn rollback_revokes_a_share_before_it_copies_mail() {
 
 #[tokio::test]
 #[ignore = "needs --system"]
+async fn rollback_adds_no_reader_to_a_folder_that_both_sides_created() {
+    let server = Server::dovecot(2).unwrap();
+    let mut rig = Rig::imap_only(&server, 0).await;
+    let mut worker = rig.worker();
+    complete(worker.final_delta().await);
+    worker.release().await.unwrap();
+    let staff = name("Staff");
+    rig.mail().open_folder(&staff, None, None).await.unwrap();
+    rig.append_here("Staff", 1).await.unwrap();
+    let mut client = rig.old_client().await;
+    client.create(b"Staff", None).await.unwrap();
+    client.set_acl(b"Staff", COLLEAGUE, "lr").await.unwrap();
+    append(&mut client, "Staff", [2]).await;
+
+    complete(rig.worker().sync_back().await);
+    assert_eq!(rig.there().await["Staff"].messages.len(), 2);
+    let acl = rig.old_client().await.acl(b"Staff").await.unwrap();
+    assert!(acl.iter().all(|entry| entry.identifier != COLLEAGUE));
+}
+
+#[tokio::test]
+#[ignore = "needs --system"]
 async fn rollback_keeps_a_subfolder_of_a_shared_folder_private() {
     let server = Server::dovecot(2).unwrap();
     let mut rig = Rig::imap_only(&server, 0).await;
