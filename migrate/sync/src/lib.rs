@@ -40,6 +40,7 @@ mod report;
 mod retention;
 mod rollback;
 mod rollback_folders;
+mod rollback_rescue;
 mod script_references;
 mod scripts;
 mod stragglers;

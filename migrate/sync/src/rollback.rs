@@ -26,6 +26,7 @@ use crate::{
     pass::{Pass, message_item},
     plan::{Plan, folder_item},
     remote::{Access, Attempts, Listing, imap, validity_changed},
+    rollback_rescue::Digests,
     stragglers::LATE_MAIL,
     uid_ranges::{WINDOW, below, take_first},
 };
@@ -90,6 +91,7 @@ impl Pass<'_> {
             };
             can_remove &= self.settle(self.item(at), result)?.is_some();
         }
+        let survivors = Box::pin(self.survivors(&live)).await?;
         if can_remove {
             // Number of folders that were checked before the last expunge.
             let mut stale = 0;
@@ -99,7 +101,9 @@ impl Pass<'_> {
                     self.settle(self.item(at), result)?;
                 }
                 let removed = self.report.removed;
-                let result = self.remove_obsolete(&plan, at, folder, &refused).await;
+                let result = self
+                    .remove_obsolete(&plan, at, folder, &refused, survivors.as_ref())
+                    .await;
                 self.settle(self.item(at), result)?;
                 if self.report.removed > removed {
                     stale = index;
@@ -113,6 +117,12 @@ impl Pass<'_> {
         if self.report.is_complete() {
             for &at in retired.iter().rev() {
                 let item = self.item(at);
+                if survivors.is_some() {
+                    let reason =
+                        "the folder is missing here, but stays there: a restore may have lost it";
+                    self.report.note(item, reason);
+                    continue;
+                }
                 let result = self.delete_retired(at).await;
                 self.settle(item, result)?;
             }
@@ -396,6 +406,7 @@ impl Pass<'_> {
         at: usize,
         folder: &Folder,
         refused: &HashSet<i64>,
+        survivors: Option<&Digests>,
     ) -> Result<(), Fault> {
         let here = self.mail.uids(folder).await?;
         let link = self.checkpoint.links[at].clone();
@@ -430,6 +441,9 @@ impl Pass<'_> {
                     .iter()
                     .filter(|message| message.date.is_some_and(is_safe));
                 window = safe.map(|message| message.uid).collect();
+            }
+            if let Some(survivors) = survivors {
+                Box::pin(self.rescue(&link.source, &window, survivors)).await?;
             }
             // Counted first: a failed command may have removed some.
             self.report.removed += window.len();

@@ -213,6 +213,11 @@ impl MemoryCluster {
         self.0.ahead_ms.fetch_add(ms, Ordering::SeqCst);
     }
 
+    /// Skips UIDs and other numbers, as a restore does.
+    pub fn skip_numbers(&self) -> Result<(), StoreError> {
+        self.shard_command(ShardCommand::SkipNumbers).map(drop)
+    }
+
     fn now_ms(&self) -> i64 {
         let ahead = self.0.ahead_ms.load(Ordering::SeqCst);
         Timestamp::now().0.saturating_add(ahead)

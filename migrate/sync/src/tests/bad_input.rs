@@ -1,6 +1,6 @@
 //! An old server that answers wrongly, incompletely, or not at all.
 
-use std::{fs, os::unix::fs::PermissionsExt, path::Path};
+use std::{fs, os::unix::fs::PermissionsExt, path::Path, process::Command};
 
 use mailrook_imap_client::StoreMode;
 use mailrook_migrate_mailbox::Grantee;
@@ -431,6 +431,55 @@ async fn rebuilt_shard_is_matched_by_name_and_content() {
     assert_eq!(contents(&rig.here().await), contents(&expected));
     complete(worker.sync_back().await);
     assert_eq!(contents(&rig.there().await), contents(&expected));
+}
+
+#[tokio::test]
+#[ignore = "needs --system"]
+async fn rollback_keeps_the_mail_that_a_restore_lost() {
+    let server = Server::dovecot(1).unwrap();
+    let (mut rig, mut worker) = synced(&server).await;
+    complete(worker.final_delta().await);
+    worker.release().await.unwrap();
+    append(&mut rig.old_client().await, "INBOX", [7, 8]).await;
+    complete(rig.worker().fetch_stragglers().await);
+    let all_mail = |snapshot: Snapshot| {
+        let folders = snapshot.into_values();
+        let mut messages = Vec::from_iter(folders.flat_map(|it| it.messages.into_values()));
+        messages.sort();
+        messages
+    };
+    let expected = all_mail(rig.there().await);
+    // A migrated message, a straggler and a folder are lost.
+    let (mailbox, uids) = (rig.folder("INBOX").await.id, uids(&[1, 3]));
+    for loss in [
+        AccountOperation::Remove { mailbox, uids },
+        AccountOperation::DeleteMailbox(name("B")),
+    ] {
+        rig.execute(loss).await.unwrap();
+    }
+    rig.cluster.skip_numbers().unwrap();
+    // Spares the rollback a million fillers.
+    for folder in ["INBOX", "A"] {
+        let status = Command::new("doveadm")
+            .arg("-c")
+            .arg(server.dovecot_conf())
+            .args([
+                "mailbox",
+                "update",
+                "-u",
+                USER,
+                "--min-next-uid",
+                "2000000",
+                folder,
+            ])
+            .status();
+        assert!(status.unwrap().success());
+    }
+
+    for _ in 0..2 {
+        complete(rig.worker().sync_back().await);
+        assert_eq!(all_mail(rig.there().await), expected);
+    }
 }
 
 #[tokio::test]
