@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use mailrook_imap_client::AclEntry;
+use mailrook_imap_client::{AclEntry, ClientError};
 use mailrook_migrate_mailbox::{Folder, Grantee};
 use mailrook_store_api::{guest_access::parse_shared_name, namespaces::PUBLIC_FOLDERS};
-use mailrook_types::{Address, MailboxName, Rights, RightsUpdate, Uid};
+use mailrook_types::{Address, MailboxName, Rights, RightsUpdate};
 
 use crate::{
     SyncError, SyncItem,
@@ -178,6 +178,10 @@ impl Pass<'_> {
     pub async fn return_acls(&mut self) -> Result<(), SyncError> {
         let owner = self.users().await?.owner;
         for (at, folder) in self.linked_folders().await? {
+            // Its revocations have failed, and a record would keep a retry from repeating them.
+            if self.checkpoint.links[at].has_unknown_readers() {
+                continue;
+            }
             let result = self.return_acl(at, &folder, &owner, |_| true).await;
             let item = SyncItem::Acl(folder.name.to_string());
             for (group, _) in self.mail.shares(&folder).await?.groups {
@@ -193,10 +197,19 @@ impl Pass<'_> {
     /// Ends the read access that was revoked here, before the old server's folder gets new mail.
     pub async fn return_revocations(&mut self, at: usize, folder: &Folder) -> Result<(), Fault> {
         let link = &self.checkpoint.links[at];
-        // A link that was made after the cutover has no record of the old server's readers.
-        if link.acl.is_none() && link.shared_below == Uid::MIN {
+        if link.has_unknown_readers() {
             let source = link.source.clone();
-            self.revoke_inherited_acl(&source, true).await?;
+            match self.revoke_inherited_acl(&source, true).await {
+                // Another user administers this public folder.
+                Err(Fault::Remote(ClientError::Refused { .. }))
+                    if is_within(folder.name.as_str(), PUBLIC_FOLDERS, Some(b'/')) =>
+                {
+                    let reason =
+                        "the public folder keeps the readers that it has on the old server";
+                    self.report.note(SyncItem::Acl(readable(&source)), reason);
+                }
+                result => result?,
+            }
             self.checkpoint.links[at].acl = Some(Vec::new());
         }
         let owner = self.users().await?.owner;
@@ -226,7 +239,7 @@ impl Pass<'_> {
             {
                 has_own_entry = true;
             } else if parse_rights(&rights).exposes_mail() {
-                guests.push(identifier);
+                guests.push((identifier, rights));
             }
         }
         // In a public folder, the user's own rights may come from a group or from `anyone`.
@@ -234,11 +247,11 @@ impl Pass<'_> {
             let (login, all) = (self.login, Rights::ALL.to_string());
             imap!(self.remote, client => client.set_acl(source, login, &all))?;
         }
-        for guest in guests {
+        for (guest, rights) in guests {
             imap!(self.remote, client => client.set_acl(source, &guest, ""))?;
             if existed || is_group(&guest) {
                 let reason = format!(
-                    "the rights of {guest} were revoked: the folder gets only the shares that it has here"
+                    "the rights of {guest} were revoked ({rights}): the folder gets only the shares that it has here"
                 );
                 self.report.note(SyncItem::Acl(readable(source)), reason);
             }

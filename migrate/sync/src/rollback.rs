@@ -431,7 +431,9 @@ impl Pass<'_> {
             return Ok(());
         }
         let mut removed = UidSet::new();
-        while let Some(mut window) = take_first(&mut rest, WINDOW) {
+        // A rescue downloads its messages, and needs quota for their copies.
+        let step = survivors.map_or(WINDOW, |_| APPENDS_MAX);
+        while let Some(mut window) = take_first(&mut rest, step) {
             // A refused message may have been moved from this folder. A move keeps its date.
             if !refused.is_empty() {
                 let messages =
@@ -443,7 +445,7 @@ impl Pass<'_> {
                 window = safe.map(|message| message.uid).collect();
             }
             if let Some(survivors) = survivors {
-                Box::pin(self.rescue(&link.source, &window, survivors)).await?;
+                Box::pin(self.rescue(plan, &link, &window, survivors)).await?;
             }
             // Counted first: a failed command may have removed some.
             self.report.removed += window.len();

@@ -176,12 +176,16 @@ impl Pass<'_> {
             }
         }
         let status = self.remote.status(&source).await?;
-        self.revoke_inherited_acl(&source, exists).await?;
+        // An empty folder may stem from an interrupted rollback.
+        let is_new = !exists || status.messages == Some(0);
+        if is_new {
+            self.revoke_inherited_acl(&source, exists).await?;
+        }
         let validity = status
             .uid_validity
             .ok_or_else(|| Fault::Item("the old server reports no UIDVALIDITY".to_owned()))?;
         let link = Link::new(source, validity, folder.name.clone(), Some(folder.id));
-        let acl = Some(Vec::new());
+        let acl = is_new.then(Vec::new);
         self.checkpoint.links.push(Link { acl, ..link });
         Ok(())
     }

@@ -5,17 +5,21 @@ use std::collections::HashSet;
 
 use mailrook_migrate_mailbox::Folder;
 use mailrook_store_api::shard::limits::SKIPPED_UIDS;
-use mailrook_types::{Uid, UidSet};
+use mailrook_types::{MailboxName, Uid, UidSet};
 use tokio::sync::mpsc;
 
 use crate::{
+    checkpoint::Link,
     download::{Batch, download},
     error::Fault,
     filler::is_filler,
     pass::Pass,
-    plan::folder_item,
-    remote::imap,
+    plan::{Plan, folder_item},
+    remote::{Access, imap, validity_changed},
 };
+
+/// Private folder on the old server. The mail's own folder may have gained readers.
+const RESCUED: &str = "Missing after restore";
 
 /// Digests of the contents of messages.
 pub(crate) type Digests = HashSet<[u8; 32]>;
@@ -25,7 +29,11 @@ impl Pass<'_> {
     /// the cutover.
     pub async fn survivors(&mut self, live: &[(usize, &Folder)]) -> Result<Option<Digests>, Fault> {
         let is_restored = live.iter().any(|&(at, folder)| {
-            let at_cutover = self.checkpoint.links[at].shared_below.get();
+            let link = &self.checkpoint.links[at];
+            let at_cutover = link
+                .marks
+                .map_or(link.shared_below, |marks| marks.uid_next)
+                .get();
             // The skip may have started below the cutover's UIDNEXT.
             folder.uid_next.get().saturating_sub(at_cutover) >= SKIPPED_UIDS / 2
         });
@@ -39,11 +47,11 @@ impl Pass<'_> {
         Ok(Some(digests))
     }
 
-    /// Copies those of `uids` that are not `survivors` within the open folder `source`. They need new
-    /// UIDs, because clients may know theirs as expunged, or for other messages.
+    /// Copies those of `uids` in the link's open folder that are not `survivors` to [`RESCUED`].
     pub async fn rescue(
         &mut self,
-        source: &[u8],
+        plan: &Plan,
+        link: &Link,
         uids: &UidSet,
         survivors: &Digests,
     ) -> Result<(), Fault> {
@@ -64,9 +72,21 @@ impl Pass<'_> {
         let (downloaded, missing) = tokio::join!(downloading, comparing);
         downloaded?;
         if !missing.is_empty() {
-            imap!(once self.remote, client => client.copy(&missing, source))?;
-            let reason = "messages that are missing here stay there: a restore may have lost them";
-            self.report.note(folder_item(source), reason);
+            let name = MailboxName::parse(RESCUED).expect("letters and spaces are a valid name");
+            let target = plan.source_name(&name);
+            let exists = self.exists(&target).await?;
+            if !exists {
+                imap!(once self.remote, client => client.create(&target, None))?;
+            }
+            self.revoke_inherited_acl(&target, exists).await?;
+            // STATUS has closed the folder.
+            let listing = self.remote.open(&link.source, Access::Write).await?;
+            if listing.validity != link.validity {
+                return Err(validity_changed());
+            }
+            imap!(once self.remote, client => client.copy(&missing, &target))?;
+            let reason = format!("mail that a restore may have lost is in {RESCUED:?} there");
+            self.report.note(folder_item(&link.source), reason);
         }
         Ok(())
     }

@@ -478,7 +478,9 @@ async fn rollback_keeps_the_mail_that_a_restore_lost() {
 
     for _ in 0..2 {
         complete(rig.worker().sync_back().await);
-        assert_eq!(all_mail(rig.there().await), expected);
+        let there = rig.there().await;
+        assert_eq!(there["Missing after restore"].messages.len(), 2);
+        assert_eq!(all_mail(there), expected);
     }
 }
 
