@@ -73,12 +73,12 @@ impl StoreClient {
     async fn remove_unused_bodies_of(
         &self,
         shard: ShardId,
-        trusts_followers: bool,
+        is_erasure: bool,
     ) -> Result<u32, StoreError> {
         let Some(copy) = self.inner.groups.local_replica(shard) else {
             return Ok(0);
         };
-        if trusts_followers || copy.status().role == RaftRole::Leader {
+        if is_erasure || copy.status().role == RaftRole::Leader {
             let reads = &self.inner.groups.reads;
             let found = reads.read_from_disk(&copy, has_bodies_to_free).await;
             let found = found.map_err(|error| internal(&error))?;
@@ -90,7 +90,9 @@ impl StoreClient {
             return Ok(0);
         }
         let mut from: Option<Timestamp> = None;
-        for commands in 1..=TICKS_MAX {
+        // An erasure rewrites the whole shard next, so it must leave no body for another call.
+        let commands_max = if is_erasure { u32::MAX } else { TICKS_MAX };
+        for commands in 1..=commands_max {
             from = self
                 .write_shard(shard, shard_command::free_bodies(from))
                 .await?;
@@ -98,7 +100,7 @@ impl StoreClient {
                 return Ok(commands);
             }
         }
-        Ok(TICKS_MAX)
+        Ok(commands_max)
     }
 
     async fn remove_expired_of(&self, shard: ShardId) -> Result<u32, StoreError> {

@@ -153,6 +153,16 @@ impl StateMachine for Earlier {
 
 #[tokio::test]
 async fn bodies_are_removed_sooner_on_a_full_disk() {
+    assert_eq!(commands_that_remove_bodies(1).await, 1);
+}
+
+#[tokio::test]
+#[ignore = "needs --long"]
+async fn one_call_removes_all_bodies_of_a_large_deletion() {
+    assert!(commands_that_remove_bodies(110_000).await > 100);
+}
+
+async fn commands_that_remove_bodies(count: u32) -> u32 {
     const MINUTES: i64 = 60_000;
     let dir = tempfile::tempdir().unwrap();
     let earlier = Arc::new(AtomicI64::new(10 * MINUTES));
@@ -173,13 +183,15 @@ async fn bodies_are_removed_sooner_on_a_full_disk() {
     let account = add_account(&client, "a").await;
     let mut sequence = client.open_operation_sequence().await.unwrap();
     let name = MailboxName::parse("Trash").unwrap();
-    let one = (message("large"), Flags::default(), Timestamp::now());
-    let append = AppendRequest {
-        mailbox: MailboxRef::Name(name.clone()),
-        messages: vec![one],
-    };
-    let appended = client.append(&mut sequence, account, append).await.unwrap();
-    appended.unwrap();
+    for numbers in Vec::from_iter(0..count).chunks(1_000) {
+        let one = |n: &u32| (message(&n.to_string()), Flags::default(), Timestamp::now());
+        let append = AppendRequest {
+            mailbox: MailboxRef::Name(name.clone()),
+            messages: numbers.iter().map(one).collect(),
+        };
+        let appended = client.append(&mut sequence, account, append).await.unwrap();
+        appended.unwrap();
+    }
     let delete = AccountOperation::DeleteMailbox(name);
     let deleted = client
         .execute_operation(&mut sequence, account, delete)
@@ -199,7 +211,8 @@ async fn bodies_are_removed_sooner_on_a_full_disk() {
         "not all nodes know the command"
     );
     raise_level(&client, Feature::EarlyBodyRemoval.level()).await;
-    assert_eq!(client.remove_unused_bodies().await.unwrap(), 1);
+    let commands = client.remove_unused_bodies().await.unwrap();
     assert!(!is_left());
     assert_eq!(client.remove_unused_bodies().await.unwrap(), 0);
+    commands
 }
