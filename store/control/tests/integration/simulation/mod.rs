@@ -185,11 +185,11 @@ fn a_run_is_a_function_of_its_seed() {
 }
 
 /// Sizes of the clusters whose traffic is compared.
-const FEW_NODES: u64 = 4;
-const MANY_NODES: u64 = 8;
+const FEW_NODES: u64 = 8;
+const MANY_NODES: u64 = 16;
 
 /// Largest growth of a node's traffic. Traffic with all others would double. A little more than before is right, as a
-/// session needs fewer messages at a node with a copy: these are three of four nodes, and three of eight.
+/// session needs fewer messages at a node with a copy: these are three of eight nodes, and three of 16.
 const GROWTH_MAX: f64 = 1.2;
 
 /// `MAILROOK_SIM_NODES=3,12,48` prints the traffic of clusters of these sizes instead.
