@@ -200,13 +200,11 @@ impl Pass<'_> {
         if link.has_unknown_readers() {
             let source = link.source.clone();
             match self.revoke_inherited_acl(&source, true).await {
-                // Another user administers this public folder.
-                Err(Fault::Remote(ClientError::Refused { .. }))
-                    if is_within(folder.name.as_str(), PUBLIC_FOLDERS, Some(b'/')) =>
-                {
-                    let reason =
-                        "the public folder keeps the readers that it has on the old server";
-                    self.report.note(SyncItem::Acl(readable(&source)), reason);
+                Err(Fault::Remote(error @ ClientError::Refused { .. })) => {
+                    return Err(Fault::Item(format!(
+                        "it gets no mail until its readers on the old server can be replaced; give {} the right `a` there: {error}",
+                        self.login
+                    )));
                 }
                 result => result?,
             }

@@ -184,6 +184,28 @@ async fn public_folders_move_in_and_back_with_their_owner() {
     assert!(failures.contains("public root"), "{failures}");
     fs::write(&root, format!("user={USER} lrwstipekxa\n")).unwrap();
     complete(rig.worker().sync_back().await);
+
+    // Both sides create a folder, and somebody else administers the old server's.
+    rig.worker().release().await.unwrap();
+    let board = name("Public Folders/Board");
+    rig.mail().open_folder(&board, None, None).await.unwrap();
+    rig.append_here(board.as_str(), 3).await.unwrap();
+    client.create(b"Public/Board", None).await.unwrap();
+    append(&mut client, "Public/Board", [4]).await;
+    let file = public.path().join(".Board/dovecot-acl");
+    fs::write(&file, "anyone lrwstipe\n").unwrap();
+    let failures = format!("{:?}", rig.worker().sync_back().await.unwrap().failures);
+    assert!(failures.contains("the right `a`"), "{failures}");
+    let status = client.status(b"Public/Board").await.unwrap();
+    assert_eq!(status.messages, Some(1));
+
+    fs::write(&file, format!("anyone lr\nuser={USER} lrwstipekxa\n")).unwrap();
+    complete(rig.worker().sync_back().await);
+    let mut client = rig.old_client().await;
+    let status = client.status(b"Public/Board").await.unwrap();
+    assert_eq!(status.messages, Some(2));
+    let acl = client.acl(b"Public/Board").await.unwrap();
+    assert!(acl.iter().all(|entry| entry.identifier != "anyone"));
 }
 
 #[tokio::test]
