@@ -36,7 +36,7 @@ use front::Retry;
 use mailrook_cluster::FaultInjection;
 use run::{
     NodeTraffic, Scenario, measure_traffic, run, run_clock_jumps, run_follower_reads,
-    run_gray_failure, run_old_copy, run_slow_disks, run_stalled_successor,
+    run_gray_failure, run_old_copy, run_recreated_replicas, run_slow_disks, run_stalled_successor,
 };
 
 /// Default number of seeds: one for each size of cluster and number of shards. `test --long` raises it to 1,000.
@@ -184,13 +184,13 @@ fn a_run_is_a_function_of_its_seed() {
     }
 }
 
-/// Sizes of the clusters whose traffic is compared.
-const FEW_NODES: u64 = 8;
-const MANY_NODES: u64 = 16;
-
-/// Largest growth of a node's traffic. Traffic with all others would double. A little more than before is right, as a
-/// session needs fewer messages at a node with a copy: these are three of eight nodes, and three of 16.
+/// Largest growth of a node's traffic from four nodes to eight, and from eight to 16. Traffic with all others would
+/// double. A little more than before is right, as a session needs fewer messages at a node with a replica.
 const GROWTH_MAX: f64 = 1.2;
+
+/// The same for the messages under load from four nodes to eight, where the share of sessions without a local replica
+/// grows most: from 25 % to 63 %.
+const SMALL_CLUSTER_GROWTH_MAX: f64 = 1.3;
 
 /// `MAILROOK_SIM_NODES=3,12,48` prints the traffic of clusters of these sizes instead.
 #[test]
@@ -208,10 +208,18 @@ fn a_node_sends_no_more_in_a_larger_cluster() {
         }
         return;
     }
-    let (few, many) = (measure(FEW_NODES), measure(MANY_NODES));
-    for (name, value) in NodeTraffic::VALUES {
-        let growth = value(&many) / value(&few);
-        assert!(growth <= GROWTH_MAX, "{name}: {growth:.2} times as much");
+    let mut few = measure(4);
+    for nodes in [8, 16] {
+        let many = measure(nodes);
+        for (name, value) in NodeTraffic::VALUES {
+            let growth = value(&many) / value(&few);
+            let max = match (nodes, name) {
+                (8, "messages under load") => SMALL_CLUSTER_GROWTH_MAX,
+                _ => GROWTH_MAX,
+            };
+            assert!(growth <= max, "{nodes} nodes: {growth:.2} times the {name}");
+        }
+        few = many;
     }
 }
 
@@ -263,12 +271,13 @@ fn reading_without_a_barrier_is_caught() {
 #[test]
 #[ignore = "needs --long"]
 fn forgetting_a_vote_is_caught() {
-    caught(
-        Some(FaultInjection::ForgetVote),
-        Retry::Never,
-        15,
-        "votes_never_go_back",
-    );
+    run_recreated_replicas(sound(1)).unwrap_or_else(|broken| panic!("{broken}"));
+    let forgetful = Scenario {
+        injected_fault: Some(FaultInjection::ForgetVote),
+        ..sound(1)
+    };
+    let broken = run_recreated_replicas(forgetful).unwrap_err().to_string();
+    assert!(broken.contains("votes_never_go_back"), "{broken}");
 }
 
 #[test]

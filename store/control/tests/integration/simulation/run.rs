@@ -7,6 +7,7 @@ mod gray_failure;
 mod growth;
 mod old_copy;
 mod partial_partition;
+mod recreated_replicas;
 mod slow_disks;
 
 use std::{
@@ -44,6 +45,7 @@ pub use gray_failure::run_gray_failure;
 pub use growth::{NodeTraffic, measure_traffic};
 pub use old_copy::run_old_copy;
 pub use partial_partition::{Layout, run_partial_partition};
+pub use recreated_replicas::run_recreated_replicas;
 pub use slow_disks::{run_slow_disks, run_stalled_successor};
 
 /// Maximum time for the cluster's setup, and for each node of it.
