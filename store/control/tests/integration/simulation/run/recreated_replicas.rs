@@ -14,7 +14,7 @@ pub fn run_recreated_replicas(scenario: Scenario) -> Result<(), Failure> {
     run.look_every_ms = 0;
     let accounts = run.make()?;
     for copies in [5, 3, 5] {
-        run.copies = copies as usize;
+        run.copies = usize::from(copies);
         let operator = front::client(&run.world.shared, &run.world.ids());
         run.world.front.spawn(async move {
             front::command(&operator, MetaCommand::SetCopies(copies)).await;
