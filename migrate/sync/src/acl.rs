@@ -1,12 +1,12 @@
 //! Access control lists (RFC 4314), in both directions. An entry that has no local equivalent is
 //! noted, and stays as it is on the old server.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use mailrook_imap_client::{AclEntry, ClientError};
 use mailrook_migrate_mailbox::{Folder, Grantee};
 use mailrook_store_api::{guest_access::parse_shared_name, namespaces::PUBLIC_FOLDERS};
-use mailrook_types::{Address, MailboxName, Rights, RightsUpdate};
+use mailrook_types::{Address, MailboxId, MailboxName, Rights, RightsUpdate};
 
 use crate::{
     SyncError, SyncItem,
@@ -17,6 +17,7 @@ use crate::{
     pass::Pass,
     plan::{Plan, readable},
     remote::imap,
+    uid_ranges::below,
 };
 
 /// Grantees per line of a report, so that no line is truncated.
@@ -175,15 +176,20 @@ impl Pass<'_> {
         }
     }
 
-    pub async fn return_acls(&mut self) -> Result<(), SyncError> {
+    /// Grants the local rights on the old server, but only in the folders that are `cleaned` of the
+    /// mail that was removed here.
+    pub async fn return_acls(&mut self, cleaned: &HashSet<MailboxId>) -> Result<(), SyncError> {
         let owner = self.users().await?.owner;
         for (at, folder) in self.linked_folders().await? {
-            // Its revocations have failed, and a record would keep a retry from repeating them.
-            if self.checkpoint.links[at].has_unknown_readers() {
+            let item = SyncItem::Acl(folder.name.to_string());
+            if !cleaned.contains(&folder.id) {
+                if !self.mail.shares(&folder).await?.is_subset(&[]) {
+                    let reason = "new rights are left out: the old server's folder may hold mail that was removed here";
+                    self.report.note(item, reason);
+                }
                 continue;
             }
             let result = self.return_acl(at, &folder, &owner, |_| true).await;
-            let item = SyncItem::Acl(folder.name.to_string());
             for (group, _) in self.mail.shares(&folder).await?.groups {
                 let reason =
                     format!("{group} is left out: the old server does not have this group");
@@ -197,17 +203,13 @@ impl Pass<'_> {
     /// Ends the read access that was revoked here, before the old server's folder gets new mail.
     pub async fn return_revocations(&mut self, at: usize, folder: &Folder) -> Result<(), Fault> {
         let link = &self.checkpoint.links[at];
-        if link.has_unknown_readers() {
-            let source = link.source.clone();
-            match self.revoke_inherited_acl(&source, true).await {
-                Err(Fault::Remote(error @ ClientError::Refused { .. })) => {
-                    return Err(Fault::Item(format!(
-                        "it gets no mail until its readers on the old server can be replaced; give {} the right `a` there: {error}",
-                        self.login
-                    )));
-                }
-                result => result?,
+        if link.acl.is_none() {
+            let (source, copied) = (link.source.clone(), below(link.shared_below));
+            let has_new_mail = !self.mail.uids(folder).await?.difference(&copied).is_empty();
+            if !has_new_mail && self.mail.acl(folder).await?.is_empty() {
+                return Ok(());
             }
+            self.revoke_inherited_acl(&source, true).await?;
             self.checkpoint.links[at].acl = Some(Vec::new());
         }
         let owner = self.users().await?.owner;
@@ -223,6 +225,17 @@ impl Pass<'_> {
         source: &[u8],
         existed: bool,
     ) -> Result<(), Fault> {
+        match self.revoke_readers(source, existed).await {
+            Err(Fault::Remote(error @ ClientError::Refused { .. })) => Err(Fault::Item(format!(
+                "{} gets no mail until its readers on the old server can be replaced; give {} the right `a` there: {error}",
+                readable(source),
+                self.login
+            ))),
+            result => result,
+        }
+    }
+
+    async fn revoke_readers(&mut self, source: &[u8], existed: bool) -> Result<(), Fault> {
         let entries = imap!(self.remote, client => client.acl(source))?;
         let mut users = self.users().await?;
         let (mut guests, mut has_own_entry) = (Vec::new(), false);
@@ -433,18 +446,23 @@ impl Pass<'_> {
         let here = self.mail.acl(folder).await?;
         let link = &self.checkpoint.links[at];
         let (source, before) = (link.source.clone(), link.acl.clone().unwrap_or_default());
+        // Of a grantee's identifiers, such as `anyone` and `authenticated`, only one keeps rights.
+        let entry_of = |grantee: &Grantee| {
+            let entries = before.iter().filter(|entry| entry.grantee == *grantee);
+            entries.max_by_key(|&entry| &entry.identifier)
+        };
         let mut changes = Vec::new();
-        for entry in before
-            .iter()
-            .filter(|entry| here.iter().all(|(grantee, _)| *grantee != entry.grantee))
-        {
-            changes.push(SharedRights {
-                rights: Rights::NONE,
-                ..entry.clone()
-            });
+        for entry in &before {
+            let is_shared = here.iter().any(|(grantee, _)| *grantee == entry.grantee);
+            if !is_shared || entry_of(&entry.grantee) != Some(entry) {
+                changes.push(SharedRights {
+                    rights: Rights::NONE,
+                    ..entry.clone()
+                });
+            }
         }
         for (grantee, rights) in here {
-            let known = before.iter().find(|entry| entry.grantee == grantee);
+            let known = entry_of(&grantee);
             let identifier = match (known, &grantee) {
                 (Some(known), _) if known.rights == rights => continue,
                 (Some(known), _) => known.identifier.clone(),
@@ -489,7 +507,7 @@ impl Pass<'_> {
 
     fn record_rights(&mut self, at: usize, entry: SharedRights) {
         let acl = self.checkpoint.links[at].acl.get_or_insert_default();
-        acl.retain(|other| other.grantee != entry.grantee);
+        acl.retain(|other| other.identifier != entry.identifier);
         acl.push(entry);
     }
 }

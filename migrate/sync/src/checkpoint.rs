@@ -139,11 +139,6 @@ impl Link {
         }
     }
 
-    /// True for a link from after the cutover that has no record of the old server's ACL.
-    pub fn has_unknown_readers(&self) -> bool {
-        self.acl.is_none() && self.shared_below == Uid::MIN
-    }
-
     /// Forgets all UIDs of the old server.
     pub fn renumber(&mut self, validity: UidValidity) {
         self.validity = validity;

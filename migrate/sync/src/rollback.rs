@@ -49,6 +49,11 @@ impl Pass<'_> {
         }
         // A message that cannot be fetched is on the old server anyway.
         let plan = self.fetch_stragglers().await?;
+        // But mail that could not be diverted would be fetched into a shared folder below.
+        let failures = &self.report.failures;
+        if failures.iter().any(|it| it.reason.contains(LATE_MAIL)) {
+            return Ok(());
+        }
         let mut notes = std::mem::take(&mut self.report.notes);
         notes.retain(|note| note.reason.contains(LATE_MAIL));
         self.report = SyncReport {
@@ -91,8 +96,9 @@ impl Pass<'_> {
             };
             can_remove &= self.settle(self.item(at), result)?.is_some();
         }
-        let survivors = Box::pin(self.survivors(&live)).await?;
+        let (mut survivors, mut cleaned) = (None, HashSet::new());
         if can_remove {
+            survivors = Box::pin(self.survivors(&live)).await?;
             // Number of folders that were checked before the last expunge.
             let mut stale = 0;
             for (index, &(at, folder)) in live.iter().enumerate() {
@@ -104,7 +110,9 @@ impl Pass<'_> {
                 let result = self
                     .remove_obsolete(&plan, at, folder, &refused, survivors.as_ref())
                     .await;
-                self.settle(self.item(at), result)?;
+                if self.settle(self.item(at), result)? == Some(true) {
+                    cleaned.insert(folder.id);
+                }
                 if self.report.removed > removed {
                     stale = index;
                 }
@@ -114,7 +122,7 @@ impl Pass<'_> {
                 self.settle(self.item(at), result)?;
             }
         }
-        if self.report.is_complete() {
+        if can_remove && self.report.is_complete() {
             for &at in retired.iter().rev() {
                 let item = self.item(at);
                 if survivors.is_some() {
@@ -129,7 +137,7 @@ impl Pass<'_> {
         }
         let result = self.return_subscriptions(&plan).await;
         self.settle(SyncItem::Subscriptions, result)?;
-        self.return_acls().await?;
+        self.return_acls(&cleaned).await?;
         let result = self.return_scripts(&plan).await;
         self.settle(SyncItem::Sieve, result).map(drop)
     }
@@ -205,8 +213,8 @@ impl Pass<'_> {
         Ok(self.save().await?)
     }
 
-    /// Appends the messages that an expunge in a virtual folder has removed from this one (step
-    /// 5).
+    /// Appends the messages that an expunge in another folder has removed from this one, because
+    /// either is virtual (step 5).
     async fn restore_missing(
         &mut self,
         plan: &Plan,
@@ -215,9 +223,6 @@ impl Pass<'_> {
         refused: &mut HashSet<i64>,
     ) -> Result<(), Fault> {
         let link = self.checkpoint.links[at].clone();
-        if is_virtual(plan, &link) {
-            return Ok(());
-        }
         let listing = self.remote.open(&link.source, Access::Write).await?;
         let here = self.mail.uids(folder).await?;
         match expected_uids(&link, &here)
@@ -400,6 +405,7 @@ impl Pass<'_> {
     }
 
     /// Expunges a folder's obsolete messages on the old server (step 4), and verifies the result.
+    /// Returns false if some must stay.
     async fn remove_obsolete(
         &mut self,
         plan: &Plan,
@@ -407,7 +413,7 @@ impl Pass<'_> {
         folder: &Folder,
         refused: &HashSet<i64>,
         survivors: Option<&Digests>,
-    ) -> Result<(), Fault> {
+    ) -> Result<bool, Fault> {
         let here = self.mail.uids(folder).await?;
         let link = self.checkpoint.links[at].clone();
         let listing = self.remote.open(&link.source, Access::Write).await?;
@@ -428,9 +434,9 @@ impl Pass<'_> {
                 let reason = "messages that were deleted here stay there: the folder seems virtual";
                 self.report.note(folder_item(&link.source), reason);
             }
-            return Ok(());
+            return Ok(rest.is_empty());
         }
-        let mut removed = UidSet::new();
+        let (obsolete, mut removed) = (rest.len(), UidSet::new());
         // A rescue downloads its messages, and needs quota for their copies.
         let step = survivors.map_or(WINDOW, |_| APPENDS_MAX);
         while let Some(mut window) = take_first(&mut rest, step) {
@@ -462,7 +468,7 @@ impl Pass<'_> {
                 )));
             }
         }
-        Ok(())
+        Ok(removed.len() == obsolete)
     }
 }
 

@@ -249,7 +249,7 @@ impl Pass<'_> {
             && !self.added_readers(source, existing).await?.is_empty()
         {
             return Err(Fault::Item(format!(
-                "new mail would gain readers in both {} and {name}: end the shares of the latter",
+                "new mail would gain readers in both {name} and {}: end the shares of the former",
                 folder.name
             )));
         }

@@ -9,5 +9,6 @@ mod providers;
 mod relay;
 mod removal;
 mod rig;
+mod rollback_readers;
 mod round_trip;
 mod shared_folders;

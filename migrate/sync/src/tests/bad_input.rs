@@ -342,17 +342,15 @@ async fn rollback_expunges_nothing_from_a_virtual_folder() {
     assert_eq!(["A", "B"].map(|name| there[name].messages.len()), [2, 0]);
 }
 
-#[tokio::test]
-#[ignore = "needs --system"]
-async fn rollback_restores_originals_that_an_unmarked_virtual_folder_expunges() {
-    let views = tempfile::tempdir().unwrap();
+/// Starts a server whose `Virtual/View` shows the two messages each of `A` and `Work`.
+async fn with_view(views: &tempfile::TempDir) -> (Server, Rig) {
     fs::create_dir(views.path().join("View")).unwrap();
     fs::write(
         views.path().join("View/dovecot-virtual"),
         "A\nWork\n  all\n",
     )
     .unwrap();
-    fs::set_permissions(&views, fs::Permissions::from_mode(0o755)).unwrap();
+    fs::set_permissions(views, fs::Permissions::from_mode(0o755)).unwrap();
     let mut options = OldServerOptions::new(Software::Dovecot, 1);
     options.more = format!(
         "protocol imap {{\n mail_plugins = virtual\n}}\n\
@@ -361,13 +359,40 @@ async fn rollback_restores_originals_that_an_unmarked_virtual_folder_expunges() 
         views.path().display()
     );
     let server = Server::start(options).unwrap();
-    let mut rig = Rig::imap_only(&server, 0).await;
+    let rig = Rig::imap_only(&server, 0).await;
     let mut client = rig.old_client().await;
     // One folder is returned before the view, and one after it.
     for (folder, first) in [("A", 1), ("Work", 3)] {
         client.create(folder.as_bytes(), None).await.unwrap();
         append(&mut client, folder, [first, first + 1]).await;
     }
+    (server, rig)
+}
+
+#[tokio::test]
+#[ignore = "needs --system"]
+async fn rollback_fails_if_only_a_virtual_folder_has_a_message() {
+    let views = tempfile::tempdir().unwrap();
+    let (_server, mut rig) = with_view(&views).await;
+    edit(&rig, |line| {
+        is_list_of(line, "Virtual/View").then(|| "* LIST (\\All) \"/\" Virtual/View\r\n".to_owned())
+    });
+    let mut worker = rig.worker();
+    complete(worker.final_delta().await);
+    worker.release().await.unwrap();
+    let (mailbox, uids) = (rig.folder("Work").await.id, uids(&[1]));
+    let remove = AccountOperation::Remove { mailbox, uids };
+    rig.execute(remove).await.unwrap();
+
+    let failures = format!("{:?}", worker.sync_back().await.unwrap().failures);
+    assert!(failures.contains("Virtual/View"), "{failures}");
+}
+
+#[tokio::test]
+#[ignore = "needs --system"]
+async fn rollback_restores_originals_that_an_unmarked_virtual_folder_expunges() {
+    let views = tempfile::tempdir().unwrap();
+    let (_server, mut rig) = with_view(&views).await;
     let mut worker = rig.worker();
     assert_eq!(complete(worker.final_delta().await).copied, 8);
     worker.release().await.unwrap();
