@@ -240,6 +240,7 @@ impl Worker {
             checkpoint: claim.checkpoint,
             entry: claim.entry,
             report: SyncReport::with_exceptions(&self.options.exceptions),
+            failed_diversion: None,
         })
     }
 }

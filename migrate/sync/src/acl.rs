@@ -23,6 +23,13 @@ use crate::{
 /// Grantees per line of a report, so that no line is truncated.
 const GRANTEES_PER_NOTE: usize = 5;
 
+/// The changes of an ACL that go back to the old server.
+#[derive(Clone, Copy)]
+enum Changes {
+    Revocations,
+    All,
+}
+
 /// Cache of directory lookups for the old server's users.
 struct Users {
     owner: Address,
@@ -189,7 +196,7 @@ impl Pass<'_> {
                 }
                 continue;
             }
-            let result = self.return_acl(at, &folder, &owner, |_| true).await;
+            let result = self.return_acl(at, &folder, &owner, Changes::All).await;
             for (group, _) in self.mail.shares(&folder).await?.groups {
                 let reason =
                     format!("{group} is left out: the old server does not have this group");
@@ -200,7 +207,7 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Ends the read access that was revoked here, before the old server's folder gets new mail.
+    /// Ends the rights that were revoked here, before the old server's folder gets new mail.
     pub async fn return_revocations(&mut self, at: usize, folder: &Folder) -> Result<(), Fault> {
         let link = &self.checkpoint.links[at];
         if link.acl.is_none() {
@@ -213,8 +220,8 @@ impl Pass<'_> {
             self.checkpoint.links[at].acl = Some(Vec::new());
         }
         let owner = self.users().await?.owner;
-        let is_revocation = |rights: Rights| !rights.exposes_mail();
-        self.return_acl(at, folder, &owner, is_revocation).await
+        self.return_acl(at, folder, &owner, Changes::Revocations)
+            .await
     }
 
     /// Revokes the read access that a new folder on the old server has inherited (RFC 4314 §4).
@@ -280,7 +287,7 @@ impl Pass<'_> {
         })
     }
 
-    async fn linked_folders(&mut self) -> Result<Vec<(usize, Folder)>, SyncError> {
+    pub async fn linked_folders(&mut self) -> Result<Vec<(usize, Folder)>, SyncError> {
         let folders = self.mail.folders().await?.folders;
         let mut folders: HashMap<_, _> = folders
             .into_iter()
@@ -441,38 +448,42 @@ impl Pass<'_> {
         at: usize,
         folder: &Folder,
         owner: &Address,
-        is_selected: fn(Rights) -> bool,
+        selected: Changes,
     ) -> Result<(), Fault> {
         let here = self.mail.acl(folder).await?;
         let link = &self.checkpoint.links[at];
         let (source, before) = (link.source.clone(), link.acl.clone().unwrap_or_default());
-        // Of a grantee's identifiers, such as `anyone` and `authenticated`, only one keeps rights.
-        let entry_of = |grantee: &Grantee| {
-            let entries = before.iter().filter(|entry| entry.grantee == *grantee);
-            entries.max_by_key(|&entry| &entry.identifier)
-        };
         let mut changes = Vec::new();
+        // A grantee can have several identifiers, such as `anyone` and `authenticated`.
         for entry in &before {
-            let is_shared = here.iter().any(|(grantee, _)| *grantee == entry.grantee);
-            if !is_shared || entry_of(&entry.grantee) != Some(entry) {
+            let local = here.iter().find(|(grantee, _)| *grantee == entry.grantee);
+            let local = local.map_or(Rights::NONE, |(_, rights)| *rights);
+            let is_granted = (before.iter())
+                .any(|other| other.grantee == entry.grantee && other.rights == local);
+            let rights = match selected {
+                Changes::All if !is_granted => local,
+                _ => local.intersection(entry.rights),
+            };
+            if rights != entry.rights || rights.is_empty() {
                 changes.push(SharedRights {
-                    rights: Rights::NONE,
+                    rights,
                     ..entry.clone()
                 });
             }
         }
         for (grantee, rights) in here {
-            let known = entry_of(&grantee);
-            let identifier = match (known, &grantee) {
-                (Some(known), _) if known.rights == rights => continue,
-                (Some(known), _) => known.identifier.clone(),
-                (None, Grantee::User(address))
+            let is_known = before.iter().any(|entry| entry.grantee == grantee);
+            if is_known || matches!(selected, Changes::Revocations) {
+                continue;
+            }
+            let identifier = match &grantee {
+                Grantee::User(address)
                     if !self.login.contains('@') && address.domain == owner.domain =>
                 {
                     address.local.to_string()
                 }
-                (None, Grantee::User(address)) => address.to_string(),
-                (None, Grantee::Anyone) => grantee.to_string(),
+                Grantee::User(address) => address.to_string(),
+                Grantee::Anyone => grantee.to_string(),
             };
             changes.push(SharedRights {
                 identifier,
@@ -480,7 +491,6 @@ impl Pass<'_> {
                 rights,
             });
         }
-        changes.retain(|change| is_selected(change.rights));
         if !changes.is_empty() && !self.remote.client().await?.has_capability("ACL") {
             let reason = "the folder is no longer shared: the old server has no ACLs";
             self.report

@@ -41,6 +41,7 @@ mod retention;
 mod rollback;
 mod rollback_folders;
 mod rollback_rescue;
+mod rollback_views;
 mod script_references;
 mod scripts;
 mod stragglers;

@@ -134,6 +134,8 @@ pub(crate) struct Pass<'a> {
     pub checkpoint: Checkpoint,
     pub entry: CheckpointEntry,
     pub report: SyncReport,
+    /// Reason why a straggler has no private folder. The report may omit it.
+    pub failed_diversion: Option<String>,
 }
 
 impl Pass<'_> {

@@ -27,6 +27,7 @@ use crate::{
     plan::{Plan, folder_item},
     remote::{Access, Attempts, Listing, imap, validity_changed},
     rollback_rescue::Digests,
+    rollback_views::{is_view, is_virtual},
     stragglers::LATE_MAIL,
     uid_ranges::{WINDOW, below, take_first},
 };
@@ -50,9 +51,8 @@ impl Pass<'_> {
         // A message that cannot be fetched is on the old server anyway.
         let plan = self.fetch_stragglers().await?;
         // But mail that could not be diverted would be fetched into a shared folder below.
-        let failures = &self.report.failures;
-        if failures.iter().any(|it| it.reason.contains(LATE_MAIL)) {
-            return Ok(());
+        if let Some(reason) = self.failed_diversion.take() {
+            return Err(SyncError::Refused(reason));
         }
         let mut notes = std::mem::take(&mut self.report.notes);
         notes.retain(|note| note.reason.contains(LATE_MAIL));
@@ -198,7 +198,12 @@ impl Pass<'_> {
         let shared = shared_uids(link, &here).intersection(&listing.uids);
         let returned: UidSet = link.returned.iter().map(|(local, _)| local).collect();
         let mut unsent = here.difference(&shared).difference(&returned);
-        if folder.highest_modseq != link.local_modseq {
+        let has_changed = folder.highest_modseq != link.local_modseq;
+        if !unsent.is_empty() && is_view(plan, link) {
+            let copies = Box::pin(self.copies_in_view(plan, &folder)).await?;
+            unsent = unsent.difference(&copies);
+        }
+        if has_changed {
             self.return_flags(at, &folder, shared.union(&returned))
                 .await?;
         }
@@ -421,7 +426,7 @@ impl Pass<'_> {
             return Err(validity_changed());
         }
         let kept = expected_uids(&link, &here).intersection(&listing.uids);
-        if refused.is_empty() && kept.len() < here.len() {
+        if refused.is_empty() && !is_view(plan, &link) && kept.len() < here.len() {
             let (there, here) = (kept.len(), here.len());
             return Err(Fault::Item(format!(
                 "the old server has only {there} of the folder's {here} messages"
@@ -498,11 +503,6 @@ fn shared_uids(link: &Link, here: &UidSet) -> UidSet {
 fn expected_uids(link: &Link, here: &UidSet) -> UidSet {
     let returned: UidSet = link.returned.iter().map(|(_, there)| there).collect();
     shared_uids(link, here).union(&returned)
-}
-
-fn is_virtual(plan: &Plan, link: &Link) -> bool {
-    let planned = plan.folder(&link.source);
-    planned.is_some_and(|planned| planned.is_virtual)
 }
 
 fn flag_names(flags: &Flags) -> Vec<String> {

@@ -248,10 +248,12 @@ impl Pass<'_> {
         if let Some(existing) = existing
             && !self.added_readers(source, existing).await?.is_empty()
         {
-            return Err(Fault::Item(format!(
+            let reason = format!(
                 "new mail would gain readers in both {name} and {}: end the shares of the former",
                 folder.name
-            )));
+            );
+            self.failed_diversion = Some(reason.clone());
+            return Err(Fault::Item(reason));
         }
         let reason = format!(
             "mail that arrived after the cutover is in {name}, because {} is shared with {readers} here",

@@ -386,6 +386,10 @@ async fn rollback_fails_if_only_a_virtual_folder_has_a_message() {
 
     let failures = format!("{:?}", worker.sync_back().await.unwrap().failures);
     assert!(failures.contains("Virtual/View"), "{failures}");
+    worker.release().await.unwrap();
+    rig.append_here("INBOX", 3).await.unwrap();
+    complete(rig.worker().sync_back().await);
+    assert_eq!(rig.there().await["INBOX"].messages.len(), 1);
 }
 
 #[tokio::test]

@@ -49,7 +49,10 @@ fn refuse_getacl(rig: &Rig) {
 async fn folder_is_shared_only_after_its_removed_mail_is_expunged() {
     let server = Server::dovecot(1).unwrap();
     let mut rig = with_staff(&server, &[]).await;
+    let mut client = rig.old_client().await;
+    client.set_acl(b"INBOX", "anyone", "lrte").await.unwrap();
     cut_over(&mut rig).await;
+    share_here(&rig, "INBOX", "lr").await;
     let (mailbox, uids) = (rig.folder("Staff").await.id, uids(&[1]));
     let remove = AccountOperation::Remove { mailbox, uids };
     rig.execute(remove).await.unwrap();
@@ -61,6 +64,8 @@ async fn folder_is_shared_only_after_its_removed_mail_is_expunged() {
     refuse_getacl(&rig);
     assert!(!rig.worker().sync_back().await.unwrap().is_complete());
     assert_eq!(staff_there(&rig).await, (1, 0));
+    let acl = rig.old_client().await.acl(b"INBOX").await.unwrap();
+    assert!(acl.iter().any(|entry| entry.rights == "lr"), "{acl:?}");
     *rig.control.edit.lock() = None;
     complete(rig.worker().sync_back().await);
     assert_eq!(staff_there(&rig).await, (0, 1));
@@ -111,8 +116,8 @@ async fn straggler_without_a_private_folder_stops_the_rollback() {
     }
     append(&mut rig.old_client().await, "Staff", [2]).await;
 
-    let failures = format!("{:?}", rig.worker().sync_back().await.unwrap().failures);
-    assert!(failures.contains("would gain readers"), "{failures}");
+    let error = rig.worker().sync_back().await.unwrap_err().to_string();
+    assert!(error.contains("would gain readers"), "{error}");
     assert_eq!(staff_there(&rig).await, (2, 0));
     rig.worker().release().await.unwrap();
     assert_eq!(rig.folder("Staff").await.messages, 1);
