@@ -91,6 +91,8 @@ enum Server {
 pub struct System {
     /// Variant of the server.
     pub kind: Kind,
+    /// True if Mailrook runs from another binary, for comparison.
+    pub is_baseline: bool,
     server: Server,
     accounts: Vec<Account>,
     /// IMAP port by account index; empty for the first node's plaintext port.
@@ -107,6 +109,7 @@ impl System {
         accounts: usize,
         binary: Option<PathBuf>,
     ) -> io::Result<Self> {
+        let is_baseline = binary.is_some();
         if folder.exists() {
             fs::remove_dir_all(folder)?;
         }
@@ -157,6 +160,7 @@ impl System {
         };
         Ok(Self {
             kind,
+            is_baseline,
             server,
             accounts,
             imap_ports: Vec::new(),

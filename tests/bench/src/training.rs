@@ -38,7 +38,10 @@ pub(crate) fn train(node: &Node, options: &[&str], files: &TempDir) -> io::Resul
 
 /// Fails if a load that should avoid training has taught Mailrook any ham.
 pub(crate) fn check_untrained(system: &System) -> io::Result<()> {
-    // An early release has no such command.
+    // Earlier releases learn from other actions.
+    if system.is_baseline {
+        return Ok(());
+    }
     let stats = system
         .mailrook()
         .and_then(|node| node.json_at(0, &["bayes", "stats"]).ok());
