@@ -184,13 +184,14 @@ impl Pass<'_> {
     }
 
     /// Grants the local rights on the old server, but only in the folders that are `cleaned` of the
-    /// mail that was removed here.
+    /// mail that was removed here. [`Pass::return_revocations`] must have succeeded for those.
     pub async fn return_acls(&mut self, cleaned: &HashSet<MailboxId>) -> Result<(), SyncError> {
         let owner = self.users().await?.owner;
         for (at, folder) in self.linked_folders().await? {
             let item = SyncItem::Acl(folder.name.to_string());
             if !cleaned.contains(&folder.id) {
-                if !self.mail.shares(&folder).await?.is_subset(&[]) {
+                let there = local_acl(self.checkpoint.links[at].acl.as_deref().unwrap_or_default());
+                if !self.mail.shares(&folder).await?.is_subset(&there) {
                     let reason = "new rights are left out: the old server's folder may hold mail that was removed here";
                     self.report.note(item, reason);
                 }
@@ -464,7 +465,9 @@ impl Pass<'_> {
                 Changes::All if !is_granted => local,
                 _ => local.intersection(entry.rights),
             };
-            if rights != entry.rights || rights.is_empty() {
+            // An empty record may stand for a SETACL that failed in an earlier rollback.
+            let is_in_doubt = entry.rights.is_empty() && matches!(selected, Changes::Revocations);
+            if rights != entry.rights || is_in_doubt {
                 changes.push(SharedRights {
                     rights,
                     ..entry.clone()

@@ -40,11 +40,17 @@ impl Pass<'_> {
         if !is_restored {
             return Ok(None);
         }
+        let folders: Vec<_> = live.iter().map(|&(_, folder)| folder).collect();
+        self.digests_in(&folders).await.map(Some)
+    }
+
+    /// Returns the digests of all messages in `folders`.
+    pub async fn digests_in(&mut self, folders: &[&Folder]) -> Result<Digests, Fault> {
         let mut digests = Digests::new();
-        for (_, folder) in live {
+        for folder in folders {
             digests.extend(self.body_digests(folder, Uid::MIN).await?.into_values());
         }
-        Ok(Some(digests))
+        Ok(digests)
     }
 
     /// Copies those of `uids` in the link's open folder that are not `survivors` to [`RESCUED`].

@@ -4,17 +4,16 @@
 use mailrook_migrate_mailbox::Folder;
 use mailrook_types::{Uid, UidSet};
 
-use crate::{checkpoint::Link, error::Fault, pass::Pass, plan::Plan, rollback_rescue::Digests};
+use crate::{checkpoint::Link, error::Fault, pass::Pass, plan::Plan};
 
 impl Pass<'_> {
     /// Returns the messages of `view` that go back with an ordinary folder.
     pub async fn copies_in_view(&mut self, plan: &Plan, view: &Folder) -> Result<UidSet, Fault> {
-        let mut originals = Digests::new();
-        for (at, folder) in self.linked_folders().await? {
-            if !is_view(plan, &self.checkpoint.links[at]) {
-                originals.extend(self.body_digests(&folder, Uid::MIN).await?.into_values());
-            }
-        }
+        let mut linked = self.linked_folders().await?;
+        linked.retain(|(at, _)| !is_view(plan, &self.checkpoint.links[*at]));
+        let ordinary: Vec<_> = linked.iter().map(|(_, folder)| folder).collect();
+        // Not cached: stragglers add originals during the rollback.
+        let originals = self.digests_in(&ordinary).await?;
         let mut copies = self.body_digests(view, Uid::MIN).await?;
         copies.retain(|_, digest| originals.contains(digest));
         Ok(copies.into_keys().collect())

@@ -25,10 +25,6 @@ async fn synced(server: &Server) -> (Rig, AccountSync) {
     (rig, worker)
 }
 
-fn edit(rig: &Rig, edit: impl Fn(&str) -> Option<String> + Send + 'static) {
-    *rig.control.edit.lock() = Some(Box::new(edit));
-}
-
 fn is_list_of(line: &str, folder: &str) -> bool {
     line.starts_with("* LIST") && line.trim_end().ends_with(&format!(" {folder}"))
 }

@@ -24,6 +24,7 @@ use crate::{
 };
 
 pub const USER: &str = "user1@example.test";
+pub const COLLEAGUE: &str = "user2@example.test";
 
 /// Folders by their name here.
 pub type Snapshot = BTreeMap<String, FolderState>;
@@ -88,7 +89,7 @@ impl Rig {
         let added = cluster.write(meta_command::add_domain(domain)).await;
         added.unwrap().unwrap();
         let mut accounts = Vec::new();
-        for user in [USER, "user2@example.test"] {
+        for user in [USER, COLLEAGUE] {
             let account = NewAccount {
                 address: Address::parse(user).unwrap(),
                 credential: None,
@@ -359,6 +360,11 @@ pub fn contents(snapshot: &Snapshot) -> BTreeMap<&str, Vec<&Message>> {
         contents.insert(name.as_str(), messages);
     }
     contents
+}
+
+/// Replaces each line from the old server for which `edit` returns a text.
+pub fn edit(rig: &Rig, edit: impl Fn(&str) -> Option<String> + Send + 'static) {
+    *rig.control.edit.lock() = Some(Box::new(edit));
 }
 
 /// Asserts that a client with `cached` finds no other message under a UID, now or later.

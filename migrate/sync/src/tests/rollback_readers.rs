@@ -3,7 +3,7 @@
 use mailrook_migrate_mailbox::Grantee;
 use mailrook_store_api::shard::AccountOperation;
 use mailrook_tests::old_server::OldServer as Server;
-use mailrook_types::Rights;
+use mailrook_types::{Address, Rights};
 
 use super::rig::*;
 
@@ -39,9 +39,7 @@ async fn staff_there(rig: &Rig) -> (usize, usize) {
 }
 
 fn refuse_getacl(rig: &Rig) {
-    *rig.control.edit.lock() = Some(Box::new(|line: &str| {
-        Some(line.replace(" OK Getacl", " NO Getacl"))
-    }));
+    edit(rig, |line| Some(line.replace(" OK Getacl", " NO Getacl")));
 }
 
 #[tokio::test]
@@ -121,4 +119,67 @@ async fn straggler_without_a_private_folder_stops_the_rollback() {
     assert_eq!(staff_there(&rig).await, (2, 0));
     rig.worker().release().await.unwrap();
     assert_eq!(rig.folder("Staff").await.messages, 1);
+}
+
+#[tokio::test]
+#[ignore = "needs --system"]
+async fn rollback_revokes_a_share_before_it_copies_mail() {
+    let server = Server::dovecot(2).unwrap();
+    let mut rig = with_staff(&server, &[COLLEAGUE]).await;
+    cut_over(&mut rig).await;
+    let revoked = vec![(
+        Grantee::User(Address::parse(COLLEAGUE).unwrap()),
+        Rights::NONE,
+    )];
+    let staff = rig.folder("Staff").await;
+    rig.mail().set_acl(&staff, revoked).await.unwrap();
+    rig.append_here("Staff", 2).await.unwrap();
+
+    rig.control.sent.lock().clear();
+    complete(rig.worker().sync_back().await);
+    let sent = rig.control.sent.lock();
+    assert!(
+        sent.find(COLLEAGUE).unwrap() < sent.find("APPEND").unwrap(),
+        "{sent}"
+    );
+    assert_eq!(sent.matches(COLLEAGUE).count(), 1, "{sent}");
+}
+
+#[tokio::test]
+#[ignore = "needs --system"]
+async fn rollback_adds_no_reader_to_a_folder_that_both_sides_created() {
+    let server = Server::dovecot(2).unwrap();
+    let mut rig = Rig::imap_only(&server, 0).await;
+    cut_over(&mut rig).await;
+    let staff = name("Staff");
+    rig.mail().open_folder(&staff, None, None).await.unwrap();
+    rig.append_here("Staff", 1).await.unwrap();
+    let mut client = rig.old_client().await;
+    client.create(b"Staff", None).await.unwrap();
+    client.set_acl(b"Staff", COLLEAGUE, "lr").await.unwrap();
+    append(&mut client, "Staff", [2]).await;
+
+    complete(rig.worker().sync_back().await);
+    assert_eq!(rig.there().await["Staff"].messages.len(), 2);
+    let acl = rig.old_client().await.acl(b"Staff").await.unwrap();
+    assert!(acl.iter().all(|entry| entry.identifier != COLLEAGUE));
+}
+
+#[tokio::test]
+#[ignore = "needs --system"]
+async fn rollback_keeps_a_subfolder_of_a_shared_folder_private() {
+    let server = Server::dovecot(2).unwrap();
+    let mut rig = with_staff(&server, &[COLLEAGUE]).await;
+    cut_over(&mut rig).await;
+    let pay = name("Staff/Pay");
+    rig.mail().open_folder(&pay, None, None).await.unwrap();
+    rig.append_here("Staff/Pay", 2).await.unwrap();
+
+    complete(rig.worker().sync_back().await);
+    let mut client = rig.old_client().await;
+    for (folder, is_shared) in [("Staff", true), ("Staff/Pay", false)] {
+        let acl = client.acl(folder.as_bytes()).await.unwrap();
+        let has_guest = acl.iter().any(|entry| entry.identifier == COLLEAGUE);
+        assert_eq!(has_guest, is_shared, "{folder}");
+    }
 }

@@ -16,8 +16,6 @@ use crate::{OldServer, SyncError, forget};
 
 const SCRIPT: &str = "require \"fileinto\";\r\nfileinto \"FOLDER\";\r\n";
 
-const COLLEAGUE: &str = "user2@example.test";
-
 /// Names on one server.
 struct Names {
     prefix: &'static str,

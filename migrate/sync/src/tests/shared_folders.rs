@@ -17,7 +17,6 @@ use mailrook_types::{AccountId, Rights};
 use super::rig::*;
 use crate::OldServer;
 
-const COLLEAGUE: &str = "user2@example.test";
 const ORDERS: &str = "shared/user2@example.test/Orders";
 const LOCAL_ORDERS: &str = "Other Users/user2@example.test/Orders";
 
@@ -221,80 +220,6 @@ async fn group_override_limits_the_rights_of_users() {
     let acl = rig.mail().acl(&rig.folder("Staff").await).await.unwrap();
     let rights: Vec<String> = acl.iter().map(|(_, rights)| rights.to_string()).collect();
     assert_eq!(rights, ["l"]);
-}
-
-#[tokio::test]
-#[ignore = "needs --system"]
-async fn rollback_revokes_a_share_before_it_copies_mail() {
-    let server = Server::dovecot(2).unwrap();
-    let mut rig = Rig::imap_only(&server, 0).await;
-    let mut client = rig.old_client().await;
-    client.create(b"Staff", None).await.unwrap();
-    client.set_acl(b"Staff", COLLEAGUE, "lr").await.unwrap();
-    let mut worker = rig.worker();
-    complete(worker.final_delta().await);
-    worker.release().await.unwrap();
-    let revoked = vec![(
-        Grantee::User(mailrook_types::Address::parse(COLLEAGUE).unwrap()),
-        Rights::NONE,
-    )];
-    let staff = rig.folder("Staff").await;
-    rig.mail().set_acl(&staff, revoked).await.unwrap();
-    rig.append_here("Staff", 1).await.unwrap();
-
-    rig.control.sent.lock().clear();
-    complete(rig.worker().sync_back().await);
-    let sent = rig.control.sent.lock();
-    assert!(
-        sent.find(COLLEAGUE).unwrap() < sent.find("APPEND").unwrap(),
-        "{sent}"
-    );
-}
-
-#[tokio::test]
-#[ignore = "needs --system"]
-async fn rollback_adds_no_reader_to_a_folder_that_both_sides_created() {
-    let server = Server::dovecot(2).unwrap();
-    let mut rig = Rig::imap_only(&server, 0).await;
-    let mut worker = rig.worker();
-    complete(worker.final_delta().await);
-    worker.release().await.unwrap();
-    let staff = name("Staff");
-    rig.mail().open_folder(&staff, None, None).await.unwrap();
-    rig.append_here("Staff", 1).await.unwrap();
-    let mut client = rig.old_client().await;
-    client.create(b"Staff", None).await.unwrap();
-    client.set_acl(b"Staff", COLLEAGUE, "lr").await.unwrap();
-    append(&mut client, "Staff", [2]).await;
-
-    complete(rig.worker().sync_back().await);
-    assert_eq!(rig.there().await["Staff"].messages.len(), 2);
-    let acl = rig.old_client().await.acl(b"Staff").await.unwrap();
-    assert!(acl.iter().all(|entry| entry.identifier != COLLEAGUE));
-}
-
-#[tokio::test]
-#[ignore = "needs --system"]
-async fn rollback_keeps_a_subfolder_of_a_shared_folder_private() {
-    let server = Server::dovecot(2).unwrap();
-    let mut rig = Rig::imap_only(&server, 0).await;
-    let mut client = rig.old_client().await;
-    client.create(b"Staff", None).await.unwrap();
-    client.set_acl(b"Staff", COLLEAGUE, "lr").await.unwrap();
-    let mut worker = rig.worker();
-    complete(worker.final_delta().await);
-    worker.release().await.unwrap();
-    let pay = name("Staff/Pay");
-    rig.mail().open_folder(&pay, None, None).await.unwrap();
-    rig.append_here("Staff/Pay", 1).await.unwrap();
-
-    complete(rig.worker().sync_back().await);
-    let mut client = rig.old_client().await;
-    for (folder, is_shared) in [("Staff", true), ("Staff/Pay", false)] {
-        let acl = client.acl(folder.as_bytes()).await.unwrap();
-        let has_guest = acl.iter().any(|entry| entry.identifier == COLLEAGUE);
-        assert_eq!(has_guest, is_shared, "{folder}");
-    }
 }
 
 #[tokio::test]
