@@ -1,6 +1,9 @@
 //! Records which names in a script mean shared mailboxes; see [`ScriptNames`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use mailrook_sieve::written_mailboxes;
 use mailrook_store_api::{
@@ -20,6 +23,12 @@ const NOBODY: (AccountId, Timestamp) = (AccountId(u64::MAX), Timestamp(0));
 
 /// Attempts at changing a record that others change too.
 const ATTEMPTS_MAX: usize = 8;
+
+/// Time after which an interrupted save has either stored its script or never will.
+const LEASE_TIME: Duration = Duration::from_hours(24);
+
+/// Entry of [`ScriptNames::leases`].
+type Lease = (u64, Timestamp);
 
 impl SieveStore {
     /// Records the present meaning of the names in scripts that an earlier release saved.
@@ -48,29 +57,37 @@ impl SieveStore {
 
     /// Binds the unrecorded names that a restored script adds to [`NOBODY`], because their addresses
     /// may have changed owner since the backup. Removes no entry: other scripts may follow.
-    /// Returns the entries for [`Self::confirm_names`].
+    /// Returns the lease for [`Self::end_lease`].
     pub(crate) async fn record_restored_names(
         &self,
         account: AccountId,
         text: &[u8],
-    ) -> Result<ScriptNames, SieveError> {
+    ) -> Result<Option<Lease>, SieveError> {
         let owner = PolicySubject::Account(account);
         let written = names_in(vec![text.to_vec()]).await?;
         let addresses = self.addresses_in(&owner, &written).await?;
-        if addresses.is_empty() || !self.mailstore.has_feature(Feature::Policies).await? {
-            return Ok(ScriptNames::default());
+        if written.is_empty() || !self.mailstore.has_feature(Feature::Policies).await? {
+            return Ok(None);
         }
-        let existing = self.written_names(&owner).await?;
-        let mut unknown = ScriptNames::default();
-        for (name, address) in addresses {
-            if !existing.contains(&name) && !has_variable(&address) {
-                unknown.owners.insert(name, NOBODY);
+        for _ in 0..ATTEMPTS_MAX {
+            let (recorded, version) = self.get_names(&owner).await?;
+            if addresses.is_empty() && recorded.as_ref().is_none_or(|it| it.names.is_empty()) {
+                return Ok(None);
+            }
+            let existing = self.written_names(&owner).await?;
+            let mut names = self.or_inherited(recorded, &owner).await?;
+            for (name, address) in &addresses {
+                if !existing.contains(name) && !has_variable(address) {
+                    names.owners.entry(name.clone()).or_insert(NOBODY);
+                }
+            }
+            let lease = (version, Timestamp::now());
+            names.leases.insert(lease);
+            if self.put_names(owner.clone(), &names, version).await? {
+                return Ok(Some(lease));
             }
         }
-        let recorded = self.add_names(owner, &unknown).await?;
-        let mut used = ScriptNames::default();
-        add_missing(&mut used, &recorded, |name| written.contains(name));
-        Ok(used)
+        Err(contended())
     }
 
     /// Like [`Self::save_with_names`], but stores no script. With an empty `text`, only the stored
@@ -98,69 +115,68 @@ impl SieveStore {
         }
         for _ in 0..ATTEMPTS_MAX {
             let recorded = Box::pin(self.try_record_names(owner.clone(), text)).await?;
-            if let Some((used, warnings)) = recorded {
+            if let Some((lease, warnings)) = recorded {
                 let saved = save.await;
-                // A failed save may still have stored the script.
-                let confirmed = Box::pin(self.confirm_names(owner, &used)).await;
-                let saved = saved?;
-                return confirmed.map(|()| (saved, warnings));
+                Box::pin(self.end_lease(owner, lease, saved.as_ref().err())).await;
+                return Ok((saved?, warnings));
             }
         }
         Err(contended())
     }
 
-    /// Writes the entries of a script again once it is stored, because a concurrent save that has
-    /// not seen the script prunes them. If that save writes later, the new version makes it retry.
-    pub(crate) async fn confirm_names(
+    /// Ends the lease of a save, unless its `error` leaves the outcome unknown. A failure here only
+    /// delays the removal of unused entries until the lease expires.
+    pub(crate) async fn end_lease(
         &self,
         owner: PolicySubject,
-        used: &ScriptNames,
-    ) -> Result<(), SieveError> {
-        if used.names.is_empty() && used.owners.is_empty() {
-            return Ok(());
-        }
-        self.add_names(owner, used).await.map(drop)
-    }
-
-    /// Adds the entries that the record lacks, and returns it. It gets a new version in any case.
-    async fn add_names(
-        &self,
-        owner: PolicySubject,
-        entries: &ScriptNames,
-    ) -> Result<ScriptNames, SieveError> {
-        let directory = &*self.directory;
+        lease: Option<Lease>,
+        error: Option<&SieveError>,
+    ) {
+        let Some(lease) = lease.filter(|_| !matches!(error, Some(SieveError::Store(_)))) else {
+            return;
+        };
         for _ in 0..ATTEMPTS_MAX {
-            let (recorded, version) = self.get_names(&owner).await?;
-            let mut names = match recorded {
-                Some(recorded) => recorded,
-                None => self.namespaces.inherited_names(directory, &owner).await?,
+            let Ok((Some(mut names), version)) = self.get_names(&owner).await else {
+                return;
             };
-            add_missing(&mut names, entries, |_| true);
-            names.replaced_version = Some(version);
-            if self.put_names(owner.clone(), &names, version).await? {
-                return Ok(names);
+            names.leases.remove(&lease);
+            let stored = self.put_names(owner.clone(), &names, version).await;
+            if !matches!(stored, Ok(false)) {
+                return;
             }
         }
-        Err(contended())
     }
 
-    /// Returns the entries of `text`, and the warnings. `None` if the record changed meanwhile.
+    async fn or_inherited(
+        &self,
+        recorded: Option<ScriptNames>,
+        owner: &PolicySubject,
+    ) -> Result<ScriptNames, StoreError> {
+        match recorded {
+            Some(recorded) => Ok(recorded),
+            None => {
+                self.namespaces
+                    .inherited_names(&*self.directory, owner)
+                    .await
+            }
+        }
+    }
+
+    /// Returns a lease if `text` has entries, and the warnings. `None` if the record changed
+    /// meanwhile. The record is read before the scripts, so a concurrent save shows in one of them.
     async fn try_record_names(
         &self,
         owner: PolicySubject,
         text: &[u8],
-    ) -> Result<Option<(ScriptNames, Vec<Diagnostic>)>, SieveError> {
+    ) -> Result<Option<(Option<Lease>, Vec<Diagnostic>)>, SieveError> {
         let directory = &*self.directory;
         let layout = self.namespaces.layout(directory, &owner).await?;
         let (recorded, version) = self.get_names(&owner).await?;
-        let mut before = match &recorded {
-            Some(recorded) => recorded.clone(),
-            None => self.namespaces.inherited_names(directory, &owner).await?,
-        };
+        let mut before = self.or_inherited(recorded.clone(), &owner).await?;
         let new = names_in(vec![text.to_vec()]).await?;
         let is_plain = !text.is_empty() && !new.iter().any(|name| name.starts_with(OTHER_USERS));
         if is_plain && layout.is_none() && before == ScriptNames::default() {
-            return Ok(Some((before, Vec::new())));
+            return Ok(Some((None, Vec::new())));
         }
         let old = names_in(self.texts_of(&owner).await?).await?;
         let mut personal = BTreeSet::new();
@@ -229,26 +245,30 @@ impl SieveStore {
                         warnings.push(warning(format!("{name:?} now means another account")));
                     }
                 }
-                // A sweep keeps every entry, since a save records its names before its script.
+                // A sweep keeps every owner, since a restore stores the record before the scripts.
                 None if text.is_empty() || old.contains(&name) => {
                     after.owners.insert(name, former);
                 }
                 _ => {}
             }
         }
-        let mut used = ScriptNames::default();
-        add_missing(&mut used, &after, |name| new.contains(name));
+        if let Some(recorded) = recorded.as_ref().filter(|it| !it.leases.is_empty()) {
+            add_missing(&mut after, recorded);
+        }
+        let mut entries = after.names.keys().chain(after.owners.keys());
+        let lease = (entries.any(|name| new.contains(name))).then(|| (version, Timestamp::now()));
+        after.leases.extend(lease);
         let is_earlier = text.is_empty() && recorded.is_none();
         let is_inherited =
             is_earlier && after.owners.is_empty() && after.names.values().all(|it| *it);
         if needs_record || (!is_inherited && after != recorded.unwrap_or_default()) {
             let is_stored = self.put_names(owner, &after, version).await?;
-            return Ok(is_stored.then_some((used, warnings)));
+            return Ok(is_stored.then_some((lease, warnings)));
         }
-        Ok(Some((used, warnings)))
+        Ok(Some((lease, warnings)))
     }
 
-    /// Reads the record with its version, which is 0 if there is none.
+    /// Reads the record with its version, which is 0 if there is none. Drops expired leases.
     async fn get_names(
         &self,
         owner: &PolicySubject,
@@ -256,7 +276,10 @@ impl SieveStore {
         let key = PolicyKey::of(PolicyKind::SCRIPT_NAMES, owner.clone());
         let stored = policies::get::<ScriptNames>(&*self.directory, key).await?;
         Ok(stored.map_or((None, 0), |mut it| {
-            it.value.replaced_version = None;
+            let now = Timestamp::now();
+            it.value
+                .leases
+                .retain(|(_, at)| at.distance(now) < LEASE_TIME);
             (Some(it.value), it.version)
         }))
     }
@@ -345,14 +368,16 @@ impl SieveStore {
     }
 }
 
-/// Copies the selected entries that `target` lacks.
-fn add_missing(target: &mut ScriptNames, source: &ScriptNames, is_selected: impl Fn(&str) -> bool) {
-    for (name, is_shared) in source.names.iter().filter(|it| is_selected(it.0)) {
+/// Copies the entries and leases that `target` lacks, except inherited prefixes, which would
+/// make any computed name shared.
+fn add_missing(target: &mut ScriptNames, source: &ScriptNames) {
+    for (name, is_shared) in source.names.iter().filter(|it| !it.0.ends_with("${")) {
         target.names.entry(name.clone()).or_insert(*is_shared);
     }
-    for (name, owner) in source.owners.iter().filter(|it| is_selected(it.0)) {
+    for (name, owner) in &source.owners {
         target.owners.entry(name.clone()).or_insert(*owner);
     }
+    target.leases.extend(&source.leases);
 }
 
 fn contended() -> SieveError {

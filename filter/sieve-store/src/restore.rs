@@ -21,7 +21,7 @@ impl SieveStore {
         let saved_len = text.len();
         let text = self.drop_stale_folder_ids(account, text).await?;
         let is_edited = text.len() != saved_len;
-        let names = Box::pin(self.record_restored_names(account, &text)).await?;
+        let lease = Box::pin(self.record_restored_names(account, &text)).await?;
         let change = SieveChange::Put {
             name: name.to_owned(),
             text: ScriptText::Inline(text),
@@ -29,11 +29,12 @@ impl SieveStore {
             scripts_max: SCRIPTS_MAX,
         };
         let stored = self.change(account, change, None).await;
-        let confirmed = Box::pin(self.confirm_names(PolicySubject::Account(account), &names)).await;
+        let owner = PolicySubject::Account(account);
+        Box::pin(self.end_lease(owner, lease, stored.as_ref().err())).await;
         match stored {
             // A repeated restore does not recognise the edited script by its digest.
-            Err(SieveError::AlreadyExists(_)) if is_edited => confirmed,
-            stored => stored.and(confirmed),
+            Err(SieveError::AlreadyExists(_)) if is_edited => Ok(()),
+            stored => stored.map(drop),
         }
     }
 

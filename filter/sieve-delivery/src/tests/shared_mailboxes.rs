@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use mailrook_sieve_store::ScriptRef;
+use mailrook_sieve_store::{ScriptRef, SieveError};
 use mailrook_store_api::{
-    AccountDirectory, MailstoreCalls,
+    AccountDirectory, MailstoreCalls, StoreError,
     meta::{MetaCommand, PolicyKey, PolicyKind, PolicySubject},
     namespaces::{BindingWindow, NamespaceCache, NamespaceLayout, NamespacePolicy, ScriptNames},
     policies,
@@ -13,7 +13,9 @@ use mailrook_store_api::{
         ScriptText, SieveChange, SieveOperation, account_operation, limits::SCRIPTS_MAX,
     },
 };
-use mailrook_types::{Feature, Flags, MailboxId, MailboxName, Rights, RightsUpdate, SystemFlags};
+use mailrook_types::{
+    Feature, Flags, MailboxId, MailboxName, Rights, RightsUpdate, SystemFlags, Timestamp,
+};
 
 use super::rig::{A, B, Rig, address, mail};
 
@@ -498,6 +500,44 @@ async fn concurrent_save_drops_no_binding() {
         rig.deliver(&rig.node(), &mail(1)).await;
         let queued = rig.queued_for("c@example.test").await;
         assert_eq!(queued.len(), 1, "{written}, {is_pruner_last}");
+    }
+}
+
+#[tokio::test]
+async fn interrupted_save_keeps_its_binding_until_the_lease_expires() {
+    for written in [SHARED, "user.b.Archive"] {
+        let rig = Rig::new().await;
+        rig.publish("", false).await;
+        rig.share("lri").await;
+        let (store, owner) = (&rig.store, PolicySubject::Account(rig.id(A).await));
+        let script = format!(r#"fileinto "{written}";"#);
+        let text = format!(r#"require "fileinto"; {script}"#);
+        let timeout = SieveError::from(StoreError::Unavailable("timeout".to_owned()));
+        let save = std::future::ready(Err::<(), _>(timeout));
+        let saved = store.save_with_names(owner.clone(), text.as_bytes(), save);
+        saved.await.unwrap_err();
+        // Other saves finish before the delayed write arrives.
+        for other in [text.as_bytes(), b"keep;", b""] {
+            store.record_names(owner.clone(), other).await.unwrap();
+        }
+        rig.store_text(&script).await;
+        rig.rename_b().await;
+        rig.add_account(B).await;
+        rig.share("lri").await;
+        rig.deliver(&rig.node(), &mail(1)).await;
+        assert_eq!(rig.queued_for("c@example.test").await.len(), 1, "{written}");
+
+        let key = PolicyKey::of(PolicyKind::SCRIPT_NAMES, owner.clone());
+        let read = || policies::get::<ScriptNames>(&rig.cluster, key.clone());
+        let mut names = read().await.unwrap().unwrap().value;
+        let (version, _) = names.leases.pop_first().unwrap();
+        names.leases.insert((version, Timestamp(0)));
+        let aged = policies::change(&rig.cluster, vec![policies::put(key.clone(), &names)]);
+        aged.await.unwrap().unwrap();
+        for _ in 0..2 {
+            rig.script(A, "keep;").await;
+        }
+        assert_eq!(read().await.unwrap().unwrap().value, ScriptNames::default());
     }
 }
 

@@ -33,9 +33,10 @@ pub struct ScriptNames {
     /// Such names that may have reached a public folder, and are personal now.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unpinned: BTreeSet<String>,
-    /// Version that this record replaced. It forces a new version, which an equal value would not get.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub replaced_version: Option<u64>,
+    /// Leases of saves that may yet store a script, and so forbid the removal of entries. Each has
+    /// the version of the record that its save replaced, and the time.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub leases: BTreeSet<(u64, Timestamp)>,
 }
 
 impl Policy for ScriptNames {
