@@ -36,9 +36,12 @@ use super::{
     leader_reach::LeaderReach,
     leader_reports::{LeaderReport, LeaderlessGroup},
 };
-use crate::group::raft::{
-    RaftGroup, Vote,
-    wire::{WireLogId, WireVote},
+use crate::{
+    ConsensusGroup,
+    group::raft::{
+        RaftGroup, Vote,
+        wire::{WireLogId, WireVote},
+    },
 };
 
 /// Timeout for sending a leader failure report.
@@ -339,10 +342,17 @@ impl NodeInner {
             if !voters.contains(&own) || !group.may_lead() {
                 continue;
             }
+            let mut last = group.last_entry().as_ref().map(WireLogId::from);
+            // A leader serves nothing until it has applied its log. By reporting one entry less, a
+            // lagging replica yields to an equal log, and still wins against a shorter one.
+            let wins_ties = voters.iter().all(|voter| *voter <= own || *voter == gone);
+            if wins_ties && !group.capabilities().is_current {
+                last = last.map(WireLogId::previous);
+            }
             let leaderless = LeaderlessGroup {
                 shard: group.shard(),
                 vote: (&vote).into(),
-                last: (group.last_entry().as_ref().map(WireLogId::from)).filter(|_| can_lead),
+                last: last.filter(|_| can_lead),
             };
             self.leader_reports.add(own, &leaderless);
             for voter in voters
@@ -393,7 +403,7 @@ impl NodeInner {
     }
 
     /// Starts an election if a majority, including this node, has reported the leader as failed,
-    /// and this node has the longest log.
+    /// and this node has the longest log. The highest node ID breaks a tie.
     fn take_over_if_agreed(self: &Arc<Self>, group: &Arc<RaftGroup>, vote: Vote) {
         if !group.may_lead() {
             return;

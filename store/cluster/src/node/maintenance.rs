@@ -271,10 +271,11 @@ impl Maintenance<'_> {
         }
     }
 
+    /// Replayed entries count as old. Otherwise the replay would grow with each crash in a series.
     fn flush_for_age(&mut self) {
         let is_old = |group: &Arc<RaftGroup>| {
             let since = group.state().unflushed_since();
-            since.is_some_and(|since| since.elapsed() >= FLUSH_AGE_MAX)
+            since.is_some_and(|it| it.elapsed() >= FLUSH_AGE_MAX || group.has_unflushed_replay())
         };
         let old: Vec<_> = self.serving().filter(is_old).collect();
         for group in old {

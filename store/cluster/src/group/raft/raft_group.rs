@@ -71,6 +71,9 @@ const SETTLING_TIME: std::time::Duration = std::time::Duration::from_millis(4500
 /// may have changed.
 const CHANGE_BATCHES_MAX: usize = 1024;
 
+/// Number of entries from which a replay is worth a flush. Fewer take only milliseconds.
+const LONG_REPLAY_ENTRIES: u64 = 1000;
+
 /// Distinguishes a group's first replica from one that was added later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReplicaOrigin {
@@ -149,6 +152,8 @@ pub(crate) struct RaftGroup {
     pub(super) changes: broadcast::Sender<GroupChange>,
     /// Index of the last flushed entry, as most recently reported to openraft.
     reported_flushed_index: Arc<AtomicU64>,
+    /// Last index of the log at startup, if the replica had many entries to replay.
+    long_replay_end: Option<u64>,
     /// Last entry archived by the backup; `u64::MAX` if no backup is waiting for the log.
     archived_index: AtomicU64,
     /// Position that the log must reach before the replica may become leader.
@@ -334,6 +339,8 @@ impl RaftGroup {
             options.fault_injection,
         );
         let position = log.last().max(state.applied().log_id);
+        let long_replay_end = (position.map(|last| last.index))
+            .filter(|last| *last >= state.applied_index() + LONG_REPLAY_ENTRIES);
         Ok(RaftGroup {
             shard,
             barrier: Arc::new(barrier),
@@ -365,6 +372,7 @@ impl RaftGroup {
             in_flight_kib_max,
             changes,
             reported_flushed_index: Arc::default(),
+            long_replay_end,
             archived_index: AtomicU64::new(u64::MAX),
             leadership_floor: floor,
             peer_contact: options.peer_contact.clone(),
@@ -594,6 +602,13 @@ impl RaftGroup {
     /// True if the replica was restarted too recently to be given the leadership.
     pub(crate) fn is_settling(&self) -> bool {
         (self.restarted_at.get()).is_some_and(|at| at.elapsed() < SETTLING_TIME)
+    }
+
+    /// True if a long replay has finished, and another crash would repeat it.
+    pub(crate) fn has_unflushed_replay(&self) -> bool {
+        self.long_replay_end.is_some_and(|end| {
+            self.state.applied_index() >= end && self.state.flushed().index() < end
+        })
     }
 
     /// Stops Raft at once, without draining proposals.

@@ -56,6 +56,16 @@ pub(crate) struct WireLogId {
     index: u64,
 }
 
+impl WireLogId {
+    /// Returns an ID that sorts before this one, and not before any earlier entry of its log.
+    pub(crate) fn previous(self) -> WireLogId {
+        WireLogId {
+            index: self.index.saturating_sub(1),
+            ..self
+        }
+    }
+}
+
 impl From<&LogId> for WireLogId {
     fn from(id: &LogId) -> WireLogId {
         WireLogId {

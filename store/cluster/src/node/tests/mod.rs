@@ -26,6 +26,7 @@ mod power;
 mod read_barrier;
 mod recover;
 mod repair;
+mod replay;
 mod scrub;
 mod shutdown_purge;
 #[path = "../../../../transport/tests/tls_network/slow_clock.rs"]

@@ -1,0 +1,58 @@
+//! Tests of replicas that have much of their log left to apply.
+
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use tokio::time::{sleep, timeout};
+
+use super::{
+    machine::{LARGE, command},
+    test_cluster::{Cluster, ONE, TIMEOUT},
+};
+
+async fn wait_until(condition: impl Fn() -> bool) {
+    let waiting = async {
+        while !condition() {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(TIMEOUT, waiting).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_replay_is_flushed() {
+    let mut cluster = Cluster::new(0, |_| {}).await;
+    let node = cluster.leader(ONE).await;
+    let group = cluster.group(node, ONE);
+    for _ in 0..22 {
+        let proposals = (0..50).map(|key| group.propose(command(key, b"x")));
+        try_join_all(proposals).await.unwrap();
+    }
+    assert!(group.status().flushed_index < 100);
+    drop(group);
+    cluster.crash(node);
+    cluster.start(node).await;
+    wait_until(|| cluster.group(node, ONE).status().flushed_index >= 1100).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replaying_replica_yields_the_election_to_an_equal_log() {
+    let mut cluster = Cluster::with_three_replicas(|_| {}).await;
+    let leader = cluster.leader(ONE).await;
+    let followers = Vec::from_iter(cluster.ids().into_iter().filter(|id| *id != leader));
+    let (current, replaying) = (followers[0], followers[1]);
+    let dir = tempfile::tempdir().unwrap();
+    let gate = dir.path().join("gate");
+    let path = gate.to_str().unwrap().as_bytes();
+    cluster.put(ONE, LARGE, path).await;
+    cluster.wait_for_value(ONE, LARGE, path).await;
+
+    cluster.crash(replaying);
+    std::fs::write(&gate, "").unwrap();
+    cluster.start(replaying).await;
+    wait_until(|| !cluster.group(replaying, ONE).capabilities().is_current).await;
+    cluster.crash(leader);
+    let successor = || cluster.group(current, ONE).status().leader;
+    wait_until(|| successor().is_some_and(|id| id != leader.0)).await;
+    assert_eq!(successor(), Some(current.0));
+}
