@@ -3,12 +3,21 @@
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use mailrook_types::NodeId;
 use tokio::time::{sleep, timeout};
 
 use super::{
+    data_dirs::image_of,
     machine::{LARGE, command},
     test_cluster::{Cluster, ONE, TIMEOUT},
 };
+
+/// Crashes a node, and discards what RocksDB flushes when it is dropped. Returns the old directory.
+fn kill(cluster: &mut Cluster, node: NodeId) -> tempfile::TempDir {
+    let image = image_of(&cluster.path(node));
+    cluster.crash(node);
+    cluster.dirs.insert(node, image).unwrap()
+}
 
 async fn wait_until(condition: impl Fn() -> bool) {
     let waiting = async {
@@ -30,7 +39,7 @@ async fn a_long_replay_is_flushed() {
     }
     assert!(group.status().flushed_index < 100);
     drop(group);
-    cluster.crash(node);
+    let _closing = kill(&mut cluster, node);
     cluster.start(node).await;
     wait_until(|| cluster.group(node, ONE).status().flushed_index >= 1100).await;
 }
@@ -47,7 +56,7 @@ async fn a_replaying_replica_yields_the_election_to_an_equal_log() {
     cluster.put(ONE, LARGE, path).await;
     cluster.wait_for_value(ONE, LARGE, path).await;
 
-    cluster.crash(replaying);
+    let _closing = kill(&mut cluster, replaying);
     std::fs::write(&gate, "").unwrap();
     cluster.start(replaying).await;
     wait_until(|| !cluster.group(replaying, ONE).capabilities().is_current).await;
